@@ -43,13 +43,17 @@ impl AdmittedReader {
 
 impl Shared {
     pub fn has_pressure(&self, at_least: Pressure) -> bool {
-        self.pressure.load(Relaxed) >= at_least as u8
+        self.capacity.ledger.pressure() >= at_least
     }
 
     /// Whether there is memory for another connection or live reader, given that there are `count`.
     pub fn has_memory_for(&self, count: u64) -> bool {
-        !self.has_pressure(Pressure::High)
-            || self.settings.memory.connections.is_none_or(|share| count < share / CLIENT_BYTES)
+        self.is_within_share(count) || !self.has_pressure(Pressure::High)
+    }
+
+    /// Whether the share for connections has room for another client, given that there are `count`.
+    fn is_within_share(&self, count: u64) -> bool {
+        self.settings.memory.connections.is_none_or(|share| count < share / CLIENT_BYTES)
     }
 
     /// Rejects a new stream if memory is short, because no queue bounds the memory of streams.
@@ -68,8 +72,19 @@ impl Shared {
 
     /// Whether there is memory for another connection. Those of live readers do not count against it.
     pub fn has_memory_for_connection(&self) -> bool {
+        self.has_memory_for(self.other_connections())
+    }
+
+    /// Whether there is memory for the buffers of a connection that was accepted earlier, and has been silent.
+    pub fn has_memory_for_buffers(&self) -> bool {
+        self.is_within_share(self.other_connections().saturating_sub(1))
+            || !self.has_pressure(Pressure::Critical)
+    }
+
+    /// The connections that have carried no live read.
+    pub fn other_connections(&self) -> u64 {
         let readers = self.admission.reader_connections.load(Relaxed);
-        self.has_memory_for(self.counters.connections.load(Relaxed).saturating_sub(readers))
+        self.counters.connections.load(Relaxed).saturating_sub(readers)
     }
 
     /// Admits a live read that this node serves or forwards.

@@ -21,12 +21,13 @@ pub enum Body {
 }
 
 impl Body {
-    /// Keeps `permit` alive for as long as a streamed body.
-    pub(crate) fn hold(&mut self, permit: impl Send + 'static) {
-        self.observe(move |_| {
-            // The reference makes the closure own the permit.
-            let _ = &permit;
-        });
+    /// Keeps `permit` alive for as long as the body.
+    pub(crate) fn hold(&mut self, permit: impl Send + Unpin + 'static) {
+        *self = match std::mem::replace(self, Body::Empty) {
+            Body::Empty => Body::Empty,
+            Body::Full(inner) => Body::Full(Bytes::from_owner(Holding { inner, _permit: permit })),
+            Body::Stream(inner) => Body::Stream(Holding { inner, _permit: permit }.boxed_unsync()),
+        };
     }
 
     /// Calls `observer` with the size of each piece, and keeps it until the last one is sent.
@@ -78,5 +79,37 @@ impl http_body::Body for Body {
             Body::Full(bytes) => SizeHint::with_exact(bytes.len() as u64),
             Body::Stream(body) => body.size_hint(),
         }
+    }
+}
+
+/// A body or its bytes, and what must live as long.
+struct Holding<B, P> {
+    inner: B,
+    _permit: P,
+}
+
+impl<P> AsRef<[u8]> for Holding<Bytes, P> {
+    fn as_ref(&self) -> &[u8] {
+        &self.inner
+    }
+}
+
+impl<P: Unpin> http_body::Body for Holding<UnsyncBoxBody<Bytes, BoxError>, P> {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        Pin::new(&mut self.inner).poll_frame(context)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.inner.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.inner.size_hint()
     }
 }

@@ -145,8 +145,12 @@ impl Problem {
 
     /// A request that hyper could not parse.
     pub fn unreadable(status: StatusCode) -> Response<Bytes> {
-        let response = Problem::new(status, "head", rejection::why(status)).into_response(&Method::GET);
-        let mut response = response.map(|body| match body {
+        Problem::new(status, "head", rejection::why(status)).into_bytes()
+    }
+
+    /// The response to a request whose headers are unknown.
+    pub(crate) fn into_bytes(self) -> Response<Bytes> {
+        let mut response = self.into_response(&Method::GET).map(|body| match body {
             Body::Full(bytes) => bytes,
             _ => Bytes::new(),
         });

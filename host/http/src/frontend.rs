@@ -3,8 +3,10 @@
 use crate::access::{self, Credential, Gate};
 use crate::batch::Channels;
 use crate::body::Body;
+use crate::capacity::{Capacity, CapacityCounterSnapshot, RequestCharge};
 use crate::compression::Compression;
 use crate::counters::CounterSnapshot;
+use crate::detach::DetachOnDrop;
 use crate::error::{Problem, RETRY_AFTER};
 use crate::handlers::{appends, live, reserved, subscriptions};
 use crate::json_splitter::JsonSplitter;
@@ -22,6 +24,7 @@ use crate::shared::{Padded, Shared};
 use crate::upload::{Source, Upload};
 use crate::{clients, cors, spelling};
 use arc_swap::ArcSwapOption;
+use futures_util::future::Either;
 use headwater_env::{Env, boxed, count, limit_disk_reads};
 use headwater_metadata::version::V20;
 use headwater_metadata::{NodeId, canonical_name};
@@ -34,7 +37,6 @@ use headwater_node_stream::{Log, Streams};
 use headwater_node_subscriptions::Subscriptions;
 use headwater_node_traces::Tracer;
 use headwater_policy::{Operation, Policies};
-use headwater_store::internal::Budget;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version, header, request};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -74,7 +76,7 @@ pub struct Dependencies {
 #[derive(Clone)]
 pub struct Frontend {
     pub(crate) shared: Arc<Shared>,
-    connection: Option<Arc<ClientConnection>>,
+    pub(crate) connection: Option<Arc<ClientConnection>>,
 }
 
 impl Dependencies {
@@ -92,7 +94,7 @@ impl Dependencies {
             tracer,
             process,
         } = self;
-        let uploads = Budget::new(settings.memory.uploads);
+        let capacity = Capacity::new(&env, settings.memory);
         let compression = Compression::new(env.clone(), settings.memory.compression);
         let json = JsonSplitter::new(env.clone());
         let last_id = Padded(env.entropy.u64().into());
@@ -108,8 +110,7 @@ impl Dependencies {
             settings,
             auth,
             streams: ArcSwapOption::empty(),
-            uploads,
-            pressure: (Pressure::Normal as u8).into(),
+            capacity,
             admission: Admission::default(),
             compression,
             json,
@@ -150,10 +151,16 @@ impl Frontend {
         &self.shared.process
     }
 
-    /// Sets how close the node is to its memory limit.
+    /// Reports that `used` of `limit` bytes are in use. Call it often, because it also reclaims memory from slow clients.
     #[doc(hidden)]
-    pub fn set_memory_pressure(&self, pressure: Pressure) {
-        self.shared.pressure.store(pressure as u8, Relaxed);
+    pub fn sample_memory(&self, used: u64, limit: u64) {
+        self.shared.sample_memory(used, limit);
+    }
+
+    /// The counters of what the node does to stay within its memory limit.
+    #[doc(hidden)]
+    pub fn capacity_counters(&self) -> CapacityCounterSnapshot {
+        self.shared.capacity.counters.snapshot()
     }
 
     /// What the node has refused recently because it was full.
@@ -204,10 +211,25 @@ impl Frontend {
 
     /// Handles a client request.
     pub fn handle(&self, request: Request<Incoming>) -> impl Future<Output = Response<Body>> + Send + use<> {
-        self.clone().respond(Sender::Client, request.map(Source::Wire))
+        let charge = self.shared.admit_request(&request, self.connection.as_ref());
+        let is_batch = appends::is_batch_path(request.uri().path());
+        let respond = || self.clone().respond(Sender::Client, request.map(Source::Wire), charge);
+        if is_batch {
+            // hyper drops the request when its client hangs up, even if the whole body has arrived.
+            Either::Left(DetachOnDrop::new(Box::pin(respond()), self.shared.clone()))
+        } else {
+            Either::Right(respond())
+        }
     }
 
-    pub(crate) async fn respond(self, sender: Sender, request: Request<Source>) -> Response<Body> {
+    /// `charge` is `None` if the node has no memory limit, or if a batch has reserved the request's memory.
+    pub(crate) async fn respond(
+        self,
+        sender: Sender,
+        request: Request<Source>,
+        mut charge: Option<Box<RequestCharge>>,
+    ) -> Response<Body> {
+        let is_admitted = charge.as_deref_mut().is_none_or(RequestCharge::start);
         let (head, body) = request.into_parts();
         let is_batched = !matches!(body, Source::Wire(_));
         let present = Present::of(&head.headers);
@@ -221,12 +243,15 @@ impl Frontend {
                     self.shared.process.probe(probe, self.shared.probe_check.get(), &head.method);
                 response::finish(&mut response, id);
                 cors::restrict(&self.shared.settings, &head.headers, response.headers_mut());
+                response.body_mut().hold(charge);
                 return response;
             }
-            if let Some(admin) = self.shared.process.admin_for(&head)
+            if let Some(admin) = self.shared.process.admin_for(&head).filter(|_| is_admitted)
                 && let Source::Wire(body) = body
             {
-                return admin.respond(head, body, id).await;
+                let mut response = admin.respond(head, body, id, Some(self.clone())).await;
+                response.body_mut().hold(charge.map(RequestCharge::for_response));
+                return response;
             }
             count(&self.shared.counters.requests);
         }
@@ -235,7 +260,7 @@ impl Frontend {
             Source::Entry { deadline, .. } => deadline,
             _ => observation.started + self.timeout(sender, &head.headers),
         };
-        let mut upload = Upload::new(&head, present, body, self.shared.clone(), deadline);
+        let mut upload = Upload::new(&head, present, body, sender, self.shared.clone(), deadline);
         let span = tracing::debug_span!(
             "request",
             id = id.to_str().unwrap_or_default(),
@@ -243,7 +268,10 @@ impl Frontend {
             target = ?loggable_target(&head.uri),
             relayed = sender == Sender::Peer,
         );
-        let result = {
+        let result = if !(is_admitted && upload.reserve_window()) {
+            upload.abandon();
+            Err(self.shared.refuse_request())
+        } else {
             // Pinned first, because each wrapper would copy it.
             let handler = pin!(self.dispatch(sender, &head, &id, &mut upload, &mut observation));
             let handler = limit_disk_reads(handler, || self.may_read_disk(head.uri.path()));
@@ -269,11 +297,8 @@ impl Frontend {
         if (is_sse || is_displaced || is_crowding) && head.version < Version::HTTP_2 {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        match upload.reader.take() {
-            Some(reader) if is_sse => response.body_mut().hold(reader),
-            // A long-poll frees its place now, because the next one may follow the last byte at once.
-            reader => drop(reader),
-        }
+        // A long-poll frees its place now, because the next one may follow the last byte at once.
+        let reader = upload.reader.take().filter(|_| is_sse);
         let credential = upload.credential.take_if(|_| head.method == Method::GET);
         if credential.is_some() || present.credentials {
             response::make_private(response.headers_mut());
@@ -290,6 +315,19 @@ impl Frontend {
         }
         upload.finish().await;
         observation.finish(&self.shared.env, &self.shared.stats, response.status());
+
+        if !is_admitted && head.version == Version::HTTP_2 && self.shared.has_pressure(Pressure::Critical) {
+            // The client can leave a body unread, and so keep the request's memory.
+            *response.body_mut() = Body::Empty;
+        }
+        if let Some(reservation) = upload.response_memory.take()
+            && response.status() == StatusCode::OK
+        {
+            self.shared.hold_response(response.body_mut(), reservation, self.connection.as_ref());
+        }
+        if reader.is_some() || charge.is_some() {
+            response.body_mut().hold((reader, charge.map(RequestCharge::for_response)));
+        }
         response
     }
 
@@ -299,9 +337,11 @@ impl Frontend {
     }
 
     /// Closes the connection of a reader if it takes the room of a writer. Returns whether it does.
+    ///
+    /// A client that was there before the node became crowded keeps its connection, because it might not get another.
     fn close_if_crowding(&self) -> bool {
         let Some(connection) = &self.connection else { return false };
-        let is_crowding = self.shared.crowded(connection).is_some();
+        let is_crowding = connection.is_reserved.load(Relaxed) && self.shared.crowded(connection).is_some();
         if is_crowding {
             connection.close.notify_one();
         }

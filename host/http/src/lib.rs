@@ -7,17 +7,21 @@
 //! 4. `handlers` runs the stream or subscription operation. Live reads get their data from `fanout`.
 //! 5. `error` maps a failure to a status, and `response` adds the common headers.
 //! 6. `observation` records the latency and ends the span.
+//!
+//! At each step, `capacity` accounts for the memory that the client causes.
 
 mod access;
 mod admission;
 mod batch;
 mod body;
+mod capacity;
 mod clients;
 pub mod compat;
 mod compression;
 mod conn;
 mod cors;
 mod counters;
+mod detach;
 mod error;
 mod etag;
 mod fanout;
@@ -48,6 +52,8 @@ mod upload;
 mod versions;
 
 pub use body::{Body, BoxError};
+#[doc(hidden)]
+pub use capacity::CapacityCounterSnapshot;
 pub use conn::listener::{listen, listen_without_node};
 pub use conn::{connection, rejection};
 pub use cors::parse_origin;

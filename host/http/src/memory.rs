@@ -12,7 +12,8 @@ pub struct MemoryOptions {
     pub uploads: usize,
     /// Response compressors.
     pub compression: usize,
-    /// Connections and live readers, which may exceed it while memory is free. `None` without a limit.
+    /// Connections and live readers, which may exceed it while memory is free. It also sizes the share for responses.
+    /// `None` without a limit.
     pub connections: Option<u64>,
     /// What the cluster's stream names may hold beyond 256 bytes each. `None` without a limit.
     pub long_names: Option<u64>,
@@ -38,7 +39,7 @@ impl MemoryOptions {
 }
 
 /// How close the node is to its memory limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Pressure {
     /// Nothing is rejected.
     Normal,
@@ -51,12 +52,21 @@ pub enum Pressure {
 impl Pressure {
     /// The pressure when `resident` of `limit` bytes are in use.
     pub fn of(resident: u64, limit: u64) -> Pressure {
-        if resident > limit / 8 * 7 {
+        if resident > Pressure::Critical.threshold(limit) {
             Pressure::Critical
-        } else if resident > limit / 4 * 3 {
+        } else if resident > Pressure::High.threshold(limit) {
             Pressure::High
         } else {
             Pressure::Normal
+        }
+    }
+
+    /// The bytes in use above which a node with this limit has this pressure.
+    pub fn threshold(self, limit: u64) -> u64 {
+        match self {
+            Pressure::Normal => 0,
+            Pressure::High => limit / 4 * 3,
+            Pressure::Critical => limit / 8 * 7,
         }
     }
 }

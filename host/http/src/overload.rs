@@ -1,5 +1,6 @@
 //! The limits at which a node refuses clients, and its record of recent refusals.
 
+use crate::conn::metered::SocketState;
 use crate::memory::LOW_MEMORY;
 use crate::shares::Shares;
 use headwater_env::Env;
@@ -7,7 +8,7 @@ use parking_lot::Mutex;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -77,15 +78,27 @@ pub struct Admission {
 pub struct ClientConnection {
     pub remote: IpAddr,
     pub has_reader: AtomicBool,
+    /// Whether it was accepted into the room for writers.
+    pub is_reserved: AtomicBool,
     reader_connections: Arc<AtomicU64>,
     /// Notified to close the connection once its requests are complete.
     pub close: Notify,
+    /// HTTP/2 requests in flight. Counted only with a memory limit.
+    pub requests: AtomicUsize,
+    pub socket: SocketState,
 }
 
 impl ClientConnection {
-    pub fn new(remote: IpAddr, admission: &Admission) -> ClientConnection {
-        let reader_connections = admission.reader_connections.clone();
-        ClientConnection { remote, has_reader: false.into(), reader_connections, close: Notify::new() }
+    pub fn new(remote: IpAddr, admission: &Admission, env: &Env) -> ClientConnection {
+        ClientConnection {
+            remote,
+            has_reader: false.into(),
+            is_reserved: false.into(),
+            reader_connections: admission.reader_connections.clone(),
+            close: Notify::new(),
+            requests: AtomicUsize::new(0),
+            socket: SocketState::new(env),
+        }
     }
 }
 

@@ -48,7 +48,8 @@ impl Frontend {
             request.extensions_mut().insert(WakeEvent);
         }
         let in_flight = self.shared.forwarded.token();
-        let response = self.clone().respond(Sender::Peer, request.map(Source::Wire)).await;
+        let charge = self.shared.admit_request(&request, None);
+        let response = self.clone().respond(Sender::Peer, request.map(Source::Wire), charge).await;
         // The request ends with the body of its response.
         let ends = move |error| {
             let _ = &in_flight;

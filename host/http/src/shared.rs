@@ -1,6 +1,7 @@
 //! State shared by all requests of a frontend.
 
 use crate::batch::Channels;
+use crate::capacity::Capacity;
 use crate::compression::Compression;
 use crate::counters::Counters;
 use crate::error::{Problem, RETRY_AFTER};
@@ -20,8 +21,7 @@ use headwater_node_stream::{Log, Streams};
 use headwater_node_subscriptions::Subscriptions;
 use headwater_node_traces::Tracer;
 use headwater_policy::Policies;
-use headwater_store::internal::Budget;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -48,10 +48,7 @@ pub struct Shared {
     pub auth: Option<Arc<Authenticator>>,
     /// The streams of the current session, if there is one.
     pub streams: ArcSwapOption<Streams>,
-    /// Memory budget of request bodies, in bytes.
-    pub uploads: Budget,
-    /// The current [`Pressure`](crate::Pressure).
-    pub pressure: AtomicU8,
+    pub capacity: Capacity,
     pub admission: Admission,
     pub compression: Compression,
     pub json: JsonSplitter,

@@ -197,6 +197,19 @@ impl Encoder {
         self.returned = before.ends_with(b"\r");
     }
 
+    /// Whether a `data` event has begun and not ended.
+    pub fn is_inside_event(&self) -> bool {
+        self.begun > 0
+    }
+
+    /// The length of the longest prefix of `piece` that ends an event, or of all of it if none does.
+    pub fn whole_events(&self, piece: &[u8]) -> usize {
+        match self.encoding {
+            Encoding::Json => self.boundaries.clone().last_end(piece).unwrap_or(piece.len()),
+            Encoding::Text | Encoding::Binary => piece.len(),
+        }
+    }
+
     /// Sets the reason that the `control` event of a closed stream reports.
     pub fn set_close_reason(&mut self, reason: CloseReason) {
         self.close_reason = Some(reason);

@@ -182,8 +182,8 @@ impl Tail {
                 len += next.len();
                 following += 1;
             }
-            // A short slice would pin a possibly much larger record.
-            if following == 0 && len >= COALESCE_BELOW.min(bytes.len()) {
+            // A slice would pin the whole piece, for as long as a slow client likes.
+            if following == 0 && len >= bytes.len() / 2 {
                 out.push(bytes.slice(range));
             } else {
                 out.push(concatenate(once((bytes, range)).chain(slices.by_ref().take(following)), len));

@@ -326,19 +326,22 @@ impl Streams {
         stream: StreamId,
         append: Append,
     ) -> impl Future<Output = Result<Result<Appended, QuotaExceeded>, StreamError>> {
-        self.append_with(stream, append, Enforcement::Enforced, None)
+        self.append_with(stream, append, Enforcement::Enforced, None, &|| {})
     }
 
     /// Like [`Streams::try_append`], for an append that may be exempt from quotas or close the stream with a reason.
+    ///
+    /// `placed` is called once the record has its place in the stream and in the WAL, before it is durable.
     #[doc(hidden)]
-    pub fn append_with(
-        &self,
+    pub fn append_with<'a>(
+        &'a self,
         stream: StreamId,
         append: Append,
         enforcement: Enforcement,
         reason: Option<CloseReason>,
+        placed: &'a (dyn Fn() + Sync),
     ) -> impl Future<Output = Result<Result<Appended, QuotaExceeded>, StreamError>> {
-        self.inner.append(stream, append, enforcement, reason)
+        self.inner.append(stream, append, enforcement, reason, placed)
     }
 
     /// The counters of the quotas that cover a name.

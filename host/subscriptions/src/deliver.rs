@@ -219,7 +219,7 @@ impl Inner {
             expected: None,
         };
         let written = match placed {
-            Ok(_) => streams.append_with(stream.id, append, Enforcement::Exempt, None).await,
+            Ok(_) => streams.append_with(stream.id, append, Enforcement::Exempt, None, &|| {}).await,
             Err(error) => Err(error),
         };
         match written {

@@ -46,6 +46,9 @@ const STALE_AFTER: Duration = Duration::from_millis(1_500);
 /// A connection is replaced before it runs out of its 2^30 stream ids. Requests in flight finish on it.
 const MAX_REQUESTS: u32 = 1 << 29;
 
+/// What a request's body may queue. hyper's default is 1 MiB, which each forwarded upload would fill.
+const MAX_SEND_BUFFER: usize = 128 << 10;
+
 /// Unread reports of closed connections beyond this are dropped.
 const MAX_CLOSURES: usize = 64;
 
@@ -219,6 +222,7 @@ impl Pool {
                 .initial_connection_window_size(CONNECTION_WINDOW)
                 .max_frame_size(MAX_FRAME_BYTES)
                 .max_header_list_size(MAX_HEADER_BYTES)
+                .max_send_buf_size(MAX_SEND_BUFFER)
                 // Each late frame of a cancelled response counts as an error, for the life of the connection.
                 .max_local_error_reset_streams(None)
                 .keep_alive_interval(KEEP_ALIVE)

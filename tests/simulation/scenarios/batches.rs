@@ -1,10 +1,11 @@
 //! `POST {root}/__ds/appends`. `access/batches.rs` compares it with single requests.
 
-use super::helpers::{BINARY, url};
-use super::scenario;
-use crate::harness::Cluster;
+use super::helpers::{BINARY, Socket, sleep_ms, url};
+use super::{scenario, scenario_on};
+use crate::harness::{CLIENT_PORT, Cluster, Wal};
 use anyhow::{Context, Result, ensure};
 use headwater_client::{AppendOptions, Client, ErrorKind};
+use headwater_harness::raw::request;
 use headwater_harness::{Response, batches};
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
@@ -17,6 +18,19 @@ fn append(stream: &str, text: &str) -> Value {
 
 async fn send(cluster: &Cluster, node: u64, entries: &[Value]) -> Result<Response> {
     cluster.client().post(url(node, "/t/__ds/appends")).body(batches::body(entries)).send().await
+}
+
+/// Sends a batch on a connection of its own, without waiting for the response.
+async fn send_raw(cluster: &Cluster, node: u64, entries: &[Value]) -> Result<Socket> {
+    let mut socket = cluster.socket(node, CLIENT_PORT).await?;
+    socket.send(request("POST", "/t/__ds/appends", &[], batches::body(entries).as_bytes())).await?;
+    Ok(socket)
+}
+
+fn set_store_latency(cluster: &Cluster, millis: u64) {
+    for link in cluster.store_links.values() {
+        link.send_modify(|link| link.delay = Duration::from_millis(millis));
+    }
 }
 
 /// Starts three nodes, each with the stream `/t/NODE`. Returns what each stream holds.
@@ -76,6 +90,87 @@ fn a_stream_whose_owner_hangs_holds_up_no_other() {
         ensure!(str::from_utf8(&rest)?.lines().count() == 20 && began.elapsed() < Duration::from_secs(12));
         cluster.resume(3);
         Ok(())
+    });
+}
+
+#[test]
+fn a_batch_runs_to_its_end_after_its_client_hangs_up() {
+    scenario_on(Wal::Objects, async |cluster| {
+        let mut expected = start(cluster, 5).await?;
+        set_store_latency(cluster, 20);
+        let texts = Vec::from_iter((0..50).map(|number| format!("{number},")));
+        let entries = Vec::from_iter(texts.iter().map(|text| append("1", text)));
+
+        // Node 2 forwards the entries, one after another.
+        for (node, waits_for_status) in [(1, true), (2, true), (1, false), (2, false)] {
+            let mut socket = send_raw(cluster, node, &entries).await?;
+            if waits_for_status {
+                ensure!(socket.head().await?.status == 200);
+            }
+            drop(socket);
+
+            sleep_ms(10_000).await;
+            expected += &texts.concat();
+            cluster.expect_content("/t/1", &expected).await?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn batches_whose_clients_have_gone_keep_their_memory() {
+    scenario_on(Wal::Objects, async |cluster| {
+        cluster.flags = vec!["--memory-limit", "128MiB"];
+        start(cluster, 60).await?;
+        cluster.pause(3);
+
+        // The missing stream has a result at once. The share for uploads holds two such batches.
+        let mut entries = vec![append("3", "x"); 799];
+        entries.push(append("missing", "x"));
+        let mut statuses = Vec::new();
+        for _ in 0..3 {
+            statuses.push(send_raw(cluster, 1, &entries).await?.head().await?.status);
+        }
+        ensure!(statuses == [200, 200, 503], "{statuses:?}");
+
+        sleep_ms(11_000).await;
+        ensure!(send_raw(cluster, 1, &entries).await?.head().await?.status == 200);
+        cluster.resume(3);
+        Ok(())
+    });
+}
+
+#[test]
+fn the_entries_of_one_stream_share_writes_of_the_wal() {
+    scenario_on(Wal::Objects, async |cluster| {
+        cluster.bootstrap(1).await;
+        let names = Vec::from_iter((0..50).map(|number| number.to_string()));
+        for name in &names {
+            cluster.open_stream(&format!("/t/{name}")).await?;
+        }
+        set_store_latency(cluster, 50);
+
+        let began = Instant::now();
+        send(cluster, 1, &Vec::from_iter(names.iter().map(|name| append(name, "x")))).await?.expect(200)?;
+        let for_many_streams = began.elapsed();
+
+        // Every hundredth has no body, and fails without waiting for the others.
+        let text = |index: usize| if index % 100 == 50 { String::new() } else { format!("{index},") };
+        let entries = Vec::from_iter((0..1_000).map(|index| append("0", &text(index))));
+        let began = Instant::now();
+        let response = send(cluster, 1, &entries).await?.expect(200)?;
+        let elapsed = began.elapsed();
+        ensure!(elapsed <= 2 * for_many_streams, "{elapsed:?}, and {for_many_streams:?} for 50 streams");
+
+        let mut offsets = Vec::new();
+        for (position, line) in response.text().lines().enumerate() {
+            let (index, result) = batches::parse_result(line)?;
+            let status = if text(index).is_empty() { 400 } else { 204 };
+            ensure!(index == position && result.status == status, "line {position}: {line}");
+            offsets.extend(result.next_offset().map(str::to_owned));
+        }
+        ensure!(offsets.len() == 990 && offsets.is_sorted_by(|earlier, later| earlier < later));
+        cluster.expect_content("/t/0", &format!("first,x{}", String::from_iter((0..1_000).map(text)))).await
     });
 }
 

@@ -73,6 +73,63 @@ fn bodies_beyond_the_upload_share_get_503() {
 }
 
 #[test]
+fn stalled_uploads_make_room_for_others() {
+    scenario(async |cluster| {
+        start(cluster).await?;
+        // These fill the share and its reserve for small bodies.
+        let mut stalled = Vec::new();
+        for _ in 0..181 {
+            let mut socket = cluster.socket(1, CLIENT_PORT).await?;
+            socket.send(&request("POST", "/a", &[BINARY], &vec![0; 64 << 10])[..5_000]).await?;
+            stalled.push(socket);
+        }
+        sleep_ms(100).await;
+        assert_eq!(status(cluster, "POST", "/a", 4 << 10).await?, 204);
+        assert_eq!(status(cluster, "POST", "/a", 64 << 10).await?, 503);
+
+        sleep_ms(3_000).await;
+        assert_eq!(status(cluster, "POST", "/a", MIB).await?, 204);
+        let mut ended = 0;
+        for socket in &mut stalled {
+            if socket.receives_within(Duration::from_millis(1)).await {
+                assert_eq!(socket.head().await?.status, 503);
+                ended += 1;
+            }
+        }
+        ensure!((10..=100).contains(&ended), "{ended} uploads were ended, but half of the share holds 85");
+        Ok(())
+    });
+}
+
+#[test]
+fn long_heads_beyond_their_memory_get_503_before_they_are_complete() {
+    scenario(async |cluster| {
+        start(cluster).await?;
+        let partial = format!("GET /a HTTP/1.1\r\nhost: n\r\nx-padding: {}", "x".repeat(120 << 10));
+        let mut stalled = Vec::new();
+        let mut refused = loop {
+            let mut socket = cluster.socket(1, CLIENT_PORT).await?;
+            socket.send(&partial).await?;
+            if socket.receives_within(Duration::from_millis(20)).await {
+                break socket;
+            }
+            stalled.push(socket);
+            ensure!(stalled.len() < 200, "no head was refused");
+        };
+        let head = refused.head().await?;
+        ensure!(head.status == 503 && head.header("retry-after").is_some(), "{head:?}");
+        assert_eq!(status(cluster, "POST", "/a", 1).await?, 204);
+
+        drop(stalled);
+        sleep_ms(200).await;
+        let mut socket = cluster.socket(1, CLIENT_PORT).await?;
+        socket.send(format!("{partial}\r\n\r\n")).await?;
+        assert_eq!(socket.head().await?.status, 200);
+        Ok(())
+    });
+}
+
+#[test]
 fn critical_pressure_rejects_only_new_streams_and_large_bodies() {
     scenario(async |cluster| {
         start(cluster).await?;

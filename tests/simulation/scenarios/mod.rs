@@ -73,6 +73,7 @@ mod scale_to_zero;
 mod short_streams;
 mod single_volume;
 mod slow_clients;
+mod slow_readers;
 mod stale_directories;
 mod stale_views;
 mod standby;

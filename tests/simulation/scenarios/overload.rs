@@ -108,6 +108,27 @@ fn readers_leave_a_quarter_of_the_connections_to_writers() {
 }
 
 #[test]
+fn a_client_from_before_the_crowd_keeps_its_connection_after_a_read() {
+    scenario(async |cluster| {
+        start_with_eight_connections(cluster).await?;
+        let mut earlier = cluster.socket(1, CLIENT_PORT).await?;
+        sleep_ms(100).await;
+        let mut crowd = Vec::new();
+        for _ in 0..7 {
+            crowd.push(cluster.socket(1, CLIENT_PORT).await?);
+        }
+        sleep_ms(100).await;
+
+        for _ in 0..2 {
+            earlier.send(request("GET", "/a", &[], b"")).await?;
+            let head = earlier.head().await?;
+            ensure!(head.status == 200 && earlier.body(&head).await?.len() == 1, "{head:?}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn a_refused_http2_reader_loses_its_connection() {
     scenario(async |cluster| {
         start_with_eight_connections(cluster).await?;

@@ -10,6 +10,8 @@
 
 pub mod frame;
 mod member;
+pub mod memory;
+pub mod order;
 mod receiver;
 mod sender;
 

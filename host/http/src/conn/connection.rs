@@ -1,10 +1,10 @@
 //! Serves one HTTP/1 or HTTP/2 connection and enforces client timeouts, on the client and admin listeners.
 //!
 //! hyper only times out HTTP/1 headers, and not before it has detected the version. This module also closes
-//! idle connections and those whose client stops reading. Request body timeouts are in `body.rs`.
+//! idle connections and those whose client stops reading. Request body timeouts are in `upload/receive.rs`.
 
 use crate::body::BoxError;
-use crate::conn::rejection;
+use crate::conn::{executor, rejection};
 use bytes::{Buf, Bytes};
 use headwater_env::wake::Relay;
 use headwater_env::{Clock, Connection, Env};
@@ -15,7 +15,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto::Builder;
 use parking_lot::Mutex;
-use std::cell::Cell;
 use std::convert::Infallible;
 use std::io;
 use std::pin::{Pin, pin};
@@ -26,6 +25,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::coop::unconstrained;
+
+pub use executor::Executor;
 
 /// Client timeouts of a connection.
 #[derive(Clone, Copy, Debug)]
@@ -65,46 +66,6 @@ pub enum Ended {
     Quiet,
     /// The write timeout expired.
     Stuck,
-}
-
-/// Runs each HTTP/2 response in its own task. A stalled response is reset alone, because other streams on the
-/// connection may belong to other clients of a proxy.
-#[derive(Clone)]
-pub struct Executor {
-    env: Env,
-    stuck: Duration,
-}
-
-tokio::task_local! {
-    /// When the current frame was handed to the client, monotonic.
-    static FRAME_SENT_AT: Cell<Option<Duration>>;
-}
-
-impl Executor {
-    /// Creates an executor with these timeouts.
-    pub fn new(env: &Env, timeouts: Timeouts) -> Executor {
-        Executor { env: env.clone(), stuck: timeouts.stuck }
-    }
-}
-
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executor {
-    fn execute(&self, response: F) {
-        let Executor { env, stuck } = self.clone();
-        tokio::spawn(FRAME_SENT_AT.scope(Cell::new(None), async move {
-            let mut response = pin!(response);
-            let mut left = stuck;
-            while !left.is_zero() {
-                if env.timeout(left, response.as_mut()).await.is_some() {
-                    return;
-                }
-                let now = env.clock.monotonic();
-                left =
-                    FRAME_SENT_AT.with(Cell::get).map_or(stuck, |since| (since + stuck).saturating_sub(now));
-            }
-            // Dropping the task resets the stream.
-            tracing::debug!("timed out writing response: client is not reading");
-        }));
-    }
 }
 
 /// Grace period before a connection is closed.
@@ -334,10 +295,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for TrackedBody<B> {
     ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
         let polled = Pin::new(&mut self.body).poll_frame(context);
         let activity = &self.in_flight.activity;
-        // The next frame is polled once the client has accepted this one.
-        let handed = matches!(polled, Poll::Ready(Some(Ok(_))));
-        // Over HTTP/1 there is no such task: the socket says as much.
-        let _ = FRAME_SENT_AT.try_with(|since| since.set(handed.then(|| activity.clock.monotonic())));
+        executor::report_poll(matches!(polled, Poll::Ready(Some(Ok(_)))), &*activity.clock);
         activity.state.lock().sent &= polled.is_pending();
         polled
     }
@@ -415,7 +373,8 @@ impl<H: Send + Unpin + 'static> AsyncRead for Socket<H> {
         let polled = self.io().poll_read(context, buffer);
         self.over |= match polled {
             Poll::Ready(Ok(())) => room > 0 && buffer.filled().len() == before,
-            Poll::Ready(Err(_)) => true,
+            // A client that was refused for lack of memory is still sending, and must get its response.
+            Poll::Ready(Err(ref error)) => error.kind() != io::ErrorKind::OutOfMemory,
             Poll::Pending => false,
         };
         polled

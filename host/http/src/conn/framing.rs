@@ -26,6 +26,16 @@ impl Guarded {
     pub fn new(inner: Box<dyn Connection>, rejected: impl Fn() + Send + 'static) -> Guarded {
         Guarded { inner, framing: Framing::default(), rejected: Box::new(rejected) }
     }
+
+    /// The length of the longest HTTP/1 head so far, complete or not.
+    pub fn longest_head(&self) -> usize {
+        self.framing.longest_head
+    }
+
+    /// Whether the connection has turned out to be HTTP/2.
+    pub fn is_http2(&self) -> bool {
+        self.framing.is_http2
+    }
 }
 
 impl AsyncRead for Guarded {
@@ -85,6 +95,12 @@ const TRANSFER_ENCODING: &[u8] = b"transfer-encoding:";
 struct Framing {
     at: At,
     head: Head,
+    /// The bytes of all earlier input.
+    position: usize,
+    /// Where the current head begins, until it is complete.
+    head_start: Option<usize>,
+    longest_head: usize,
+    is_http2: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -141,6 +157,20 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0";
 impl Framing {
     /// Scans input. Returns true if it invalidated a byte.
     fn follow(&mut self, bytes: &mut [u8]) -> bool {
+        let invalidated = self.scan(bytes);
+        self.position = self.position.wrapping_add(bytes.len());
+        self.measure_head(0);
+        invalidated
+    }
+
+    /// Records the length of the current head, up to `offset` in the new input.
+    fn measure_head(&mut self, offset: usize) {
+        if let Some(start) = self.head_start {
+            self.longest_head = self.longest_head.max(self.position.wrapping_add(offset).wrapping_sub(start));
+        }
+    }
+
+    fn scan(&mut self, bytes: &mut [u8]) -> bool {
         let mut invalidated = false;
         let mut next = 0;
         while next < bytes.len() {
@@ -161,7 +191,7 @@ impl Framing {
                 let Some(length) = memchr::memchr(b'\n', &bytes[next..]) else { break };
                 next += length;
             }
-            if self.step(bytes[next]) {
+            if self.step(bytes[next], next) {
                 bytes[next] = INVALID_BYTE;
                 invalidated = true;
             }
@@ -191,23 +221,30 @@ impl Framing {
         };
     }
 
-    /// Scans one byte outside a body. Returns true if it must be invalidated.
-    fn step(&mut self, byte: u8) -> bool {
+    /// Scans one byte outside a body, at `offset` in the new input. Returns true if it must be invalidated.
+    fn step(&mut self, byte: u8, offset: usize) -> bool {
         self.at = match (self.at, byte.to_ascii_lowercase()) {
             (At::Between, b'\r' | b'\n') => At::Between,
             (At::Between, _) => {
                 self.head = Head::default();
+                self.head_start = Some(self.position.wrapping_add(offset));
                 if byte == PREFACE[0] { At::Preface(1) } else { At::Ignored }
             }
             (At::Preface(seen), _) if byte == PREFACE[seen] => {
                 if seen + 1 == PREFACE.len() {
+                    self.head_start = None;
+                    self.is_http2 = true;
                     At::Lost
                 } else {
                     At::Preface(seen + 1)
                 }
             }
             (At::Line, b'\r') => At::Line,
-            (At::Line, b'\n') => self.body(),
+            (At::Line, b'\n') => {
+                self.measure_head(offset + 1);
+                self.head_start = None;
+                self.body()
+            }
             (At::Line, b'c') => At::LengthName(1),
             (At::Line, b't') => At::EncodingName(1),
             (At::LengthName(seen), lower) if lower == CONTENT_LENGTH[seen] => {

@@ -5,6 +5,7 @@
 
 use crate::conn::connection::{self, Ended, Executor, Handlers, Timeouts};
 use crate::conn::framing::Guarded;
+use crate::conn::metered::Metered;
 use crate::conn::read_limit::ReadLimit;
 use crate::conn::unavailable::Unavailable;
 use crate::counters::Gauge;
@@ -34,6 +35,8 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of connections being rejected at once.
 const MAX_REJECTING: usize = 64;
+/// Maximum number of HTTP/2 requests on each. Clients assume this many before they have our settings.
+const MAX_REJECTING_STREAMS: u32 = 100;
 /// Time that a rejected connection gets to send its request.
 const REJECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -48,6 +51,7 @@ async fn accept(listener: Arc<dyn Listener>, frontend: Frontend) {
         builder(&shared.env, Timeouts::of(shared.settings.client_timeout), shared.settings.max_live);
     builder.http2().initial_connection_window_size(shared.settings.memory.http2_window());
     let builder = Arc::new(builder);
+    let rejecting = Arc::new(rejecting_builder(&shared.env));
     let places = Arc::new(Semaphore::new(shared.settings.max_connections.min(Semaphore::MAX_PERMITS)));
     let outside = Arc::new(Semaphore::new(MAX_REJECTING));
     let open = TaskTracker::new();
@@ -86,7 +90,7 @@ async fn accept(listener: Arc<dyn Listener>, frontend: Frontend) {
                     Ok(place) = outside.clone().acquire_owned() => place,
                 };
                 let unavailable = Unavailable::at_limit(shared.clone(), limit.detail());
-                open.spawn(reject(connection, builder.clone(), unavailable, shared.stop.subscribe(), place))
+                open.spawn(reject(connection, rejecting.clone(), unavailable, shared.stop.subscribe(), place))
             }
         };
     }
@@ -114,6 +118,16 @@ fn builder(env: &Env, timeouts: Timeouts, max_live: u64) -> Builder<Executor> {
     builder
 }
 
+/// For connections that no share of memory covers.
+fn rejecting_builder(env: &Env) -> Builder<Executor> {
+    let mut builder = builder(env, Timeouts::of(CLIENT_TIMEOUT), 0);
+    builder
+        .http2()
+        .max_concurrent_streams(MAX_REJECTING_STREAMS)
+        .initial_connection_window_size(limits::HTTP2_STREAM_WINDOW);
+    builder
+}
+
 async fn serve(
     connection: Box<dyn Connection>,
     builder: Arc<Builder<Executor>>,
@@ -121,10 +135,11 @@ async fn serve(
     remote: IpAddr,
     place: OwnedSemaphorePermit,
 ) {
-    let client = Arc::new(ClientConnection::new(remote, &frontend.shared.admission));
+    let client = Arc::new(ClientConnection::new(remote, &frontend.shared.admission, &frontend.shared.env));
     let frontend = frontend.for_connection(client.clone());
     let (settings, counters) = (&frontend.shared.settings, frontend.shared.counters.clone());
     let open = Gauge::new(&counters, |c| &c.connections);
+    client.is_reserved.store(frontend.shared.crowded(&client).is_some(), Relaxed);
     let timeouts = Timeouts::of(settings.client_timeout);
     let connection: Box<dyn Connection> = match settings.memory.connections {
         Some(share) => Box::new(ReadLimit { inner: connection, share, counters: counters.clone() }),
@@ -134,6 +149,10 @@ async fn serve(
         let counters = counters.clone();
         move || count(&counters.ambiguous_heads)
     });
+    let connection: Box<dyn Connection> = match settings.memory.connections {
+        Some(_) => Box::new(Metered::new(guarded, frontend.shared.clone(), client.clone())),
+        None => Box::new(guarded),
+    };
     let https = frontend.shared.settings.https;
     let requests = |mut request: Request<Incoming>| {
         if https {
@@ -151,7 +170,7 @@ async fn serve(
         }
     };
     let held = (open, place, client.clone());
-    match connection::serve_until(Box::new(guarded), &builder, env, timeouts, stop, held, handlers).await {
+    match connection::serve_until(connection, &builder, env, timeouts, stop, held, handlers).await {
         Ended::Closed => {}
         Ended::Unreadable => count(&counters.unreadable_heads),
         Ended::Quiet => count(&counters.quiet_connections),
@@ -185,7 +204,7 @@ pub fn listen_without_node(
 
 async fn reject_all(listener: Arc<dyn Listener>, unavailable: Unavailable) -> Infallible {
     let env = &unavailable.env;
-    let builder = Arc::new(builder(env, Timeouts::of(CLIENT_TIMEOUT), 0));
+    let builder = Arc::new(rejecting_builder(env));
     let (outside, stop) = (Arc::new(Semaphore::new(MAX_REJECTING)), Arc::new(watch::Sender::new(false)));
     loop {
         let place = outside.clone().acquire_owned().await;
@@ -209,6 +228,7 @@ mod tests {
     use hyper::body::Frame;
     use hyper::client::conn::http2::{self, SendRequest};
     use hyper_util::rt::{TokioExecutor, TokioIo};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
     /// Size of one chunk of the large response.
     const PIECE: usize = 64 << 10;
@@ -236,8 +256,7 @@ mod tests {
         Response::new(response)
     }
 
-    /// One HTTP/2 connection, which a proxy shares among its clients.
-    async fn proxy() -> SendRequest<Full<Bytes>> {
+    fn connect() -> DuplexStream {
         let (client, server) = tokio::io::duplex(1 << 16);
         tokio::spawn(async move {
             let (env, timeouts) = (env(), Timeouts::of(CLIENT_TIMEOUT));
@@ -246,7 +265,12 @@ mod tests {
             let handlers = Handlers { requests: response, refusals: Problem::unreadable };
             connection::serve(Box::new(server), &builder, &env, timeouts, stopped, (), handlers).await
         });
-        let (proxy, driver) = http2::handshake(TokioExecutor::new(), TokioIo::new(client)).await.unwrap();
+        client
+    }
+
+    /// One HTTP/2 connection, which a proxy shares among its clients.
+    async fn proxy() -> SendRequest<Full<Bytes>> {
+        let (proxy, driver) = http2::handshake(TokioExecutor::new(), TokioIo::new(connect())).await.unwrap();
         tokio::spawn(driver);
         proxy
     }
@@ -266,6 +290,48 @@ mod tests {
         assert!(stuck.into_body().collect().await.is_err(), "the unread response was never reset");
         let taken = proxy.send_request(post("/large", 0)).await.unwrap();
         assert_eq!(taken.into_body().collect().await.unwrap().to_bytes().len(), PIECE * PIECES);
+    }
+
+    /// Some load balancers end each body so.
+    #[tokio::test(start_paused = true)]
+    async fn an_empty_data_frame_after_each_body_keeps_the_connection() {
+        const DATA: u8 = 0;
+        const HEADERS: u8 = 1;
+        const SETTINGS: u8 = 4;
+        const GOAWAY: u8 = 7;
+        const END_STREAM: u8 = 1;
+        const END_HEADERS: u8 = 4;
+        /// `POST`, `http` and `/`, from the static table.
+        const POST: [u8; 3] = [0x83, 0x86, 0x84];
+
+        let frame = |kind: u8, flags: u8, stream: u32, payload: &[u8]| {
+            [&[0, 0, payload.len() as u8, kind, flags], &stream.to_be_bytes()[..], payload].concat()
+        };
+        let mut client = connect();
+        client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
+        client.write_all(&frame(SETTINGS, 0, 0, &[])).await.unwrap();
+
+        for stream in (1..1_000).step_by(2) {
+            let request = [
+                frame(HEADERS, END_HEADERS, stream, &POST),
+                frame(DATA, 0, stream, b"token"),
+                frame(DATA, 0, stream, &[]),
+                frame(DATA, END_STREAM, stream, &[]),
+            ];
+            client.write_all(&request.concat()).await.unwrap();
+
+            let echo = loop {
+                let mut header = [0; 9];
+                client.read_exact(&mut header).await.unwrap();
+                let mut payload = vec![0; header[2].into()];
+                client.read_exact(&mut payload).await.unwrap();
+                assert_ne!(header[3], GOAWAY, "at stream {stream}");
+                if header[3] == DATA {
+                    break payload;
+                }
+            };
+            assert_eq!(echo, b"token");
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,6 +4,7 @@
 //! headers. `connection.rs` recognises these responses because no request is in flight. HTTP/2 errors stay
 //! bare.
 
+use crate::error::Problem;
 use bytes::Bytes;
 use http::{Response, StatusCode};
 
@@ -29,6 +30,20 @@ pub fn in_words(bare: &[u8], refuse: fn(StatusCode) -> Response<Bytes>) -> Optio
         whole.extend_from_slice(line.as_bytes());
         whole.extend_from_slice(b"\r\n");
     }
+    Some(finish(whole, &response))
+}
+
+/// The response to a request whose head is not read to its end. The connection must be closed after it.
+pub(super) fn before_head(problem: Problem) -> Bytes {
+    let response = problem.into_bytes();
+    let length = response.body().len();
+    let start =
+        format!("HTTP/1.1 {}\r\ncontent-length: {length}\r\nconnection: close\r\n", response.status());
+    finish(start.into_bytes(), &response)
+}
+
+/// Adds the headers and the body of `response` to the first lines of a head.
+fn finish(mut whole: Vec<u8>, response: &Response<Bytes>) -> Bytes {
     for (name, value) in response.headers() {
         for part in [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"] {
             whole.extend_from_slice(part);
@@ -36,7 +51,7 @@ pub fn in_words(bare: &[u8], refuse: fn(StatusCode) -> Response<Bytes>) -> Optio
     }
     whole.extend_from_slice(b"\r\n");
     whole.extend_from_slice(response.body());
-    Some(whole.into())
+    whole.into()
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ impl Unavailable {
         let (head, body) = request.into_parts();
         let id = response::request_id(&head.headers, || self.env.entropy.u64());
         let mut response = match self.process.admin_for(&head) {
-            Some(admin) => admin.respond(head, body, id).await,
+            Some(admin) => admin.respond(head, body, id, None).await,
             None => self.respond_to_client(&head, id),
         };
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));

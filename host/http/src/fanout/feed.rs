@@ -135,9 +135,14 @@ impl Append {
         Append { extent, bytes, encoded: OnceLock::new(), frames: Default::default() }
     }
 
-    /// Returns the `data` and `control` events, and advances `encoder` past them.
-    pub fn events(&self, encoder: &mut Encoder, cursor: u64) -> Bytes {
-        let state = State { up_to_date: true, closed: false, cursor };
+    /// Returns the `data` and `control` events, and advances `encoder` past them. A new frame must pass `reserve`, or
+    /// nothing happens.
+    pub fn events(
+        &self,
+        encoder: &mut Encoder,
+        cursor: u64,
+        reserve: impl FnOnce(Bytes) -> Option<Bytes>,
+    ) -> Option<Bytes> {
         let encoded = self.encoded.get_or_init(|| {
             let mut after = encoder.clone();
             // Only data that ends inside a JSON message needs the cursor, and the tail never does.
@@ -146,18 +151,22 @@ impl Append {
         });
         // A reader that began inside a character or a line break encodes differently.
         if encoded.before != *encoder {
-            return encoder.piece(&self.bytes, Some(state), cursor).into();
+            return None;
         }
-        encoder.clone_from(&encoded.after);
-        let frame = || {
-            let mut control = String::new();
-            encoded.after.control(state, &mut control);
-            Bytes::from([&*encoded.data, &*control].concat())
+
+        let slot = &self.frames[(cursor % FRAMES as u64) as usize];
+        let frame = match slot.get() {
+            Some((shared, frame)) if *shared == cursor => frame.clone(),
+            _ => {
+                let mut control = String::new();
+                encoded.after.control(State { up_to_date: true, closed: false, cursor }, &mut control);
+                let frame = reserve(Bytes::from([&*encoded.data, &*control].concat()))?;
+                slot.get_or_init(|| (cursor, frame.clone()));
+                frame
+            }
         };
-        match self.frames[(cursor % FRAMES as u64) as usize].get_or_init(|| (cursor, frame())) {
-            (shared, frame) if *shared == cursor => frame.clone(),
-            _ => frame(),
-        }
+        encoder.clone_from(&encoded.after);
+        Some(frame)
     }
 }
 
@@ -288,16 +297,21 @@ mod tests {
         let fresh = Encoder::new(Encoding::Text, StreamId(1).into(), Position(1));
         let mut after_return = Encoder::new(Encoding::Text, StreamId(1).into(), Position(0));
         after_return.piece(b"\r", None, 0);
-        let readers =
-            [(&fresh, 7), (&fresh, 7), (&fresh, 7 + FRAMES as u64), (&fresh, 8), (&after_return, 7)];
-        let frames = readers.map(|(encoder, cursor)| {
-            let (mut shared, mut alone) = (encoder.clone(), encoder.clone());
-            let frame = append.events(&mut shared, cursor);
+        let frames = [7, 7, 7 + FRAMES as u64, 8].map(|cursor| {
+            let (mut shared, mut alone) = (fresh.clone(), fresh.clone());
+            let frame = append.events(&mut shared, cursor, Some).unwrap();
             let state = State { up_to_date: true, closed: false, cursor };
             assert_eq!(frame, alone.piece(&append.bytes, Some(state), cursor));
             assert_eq!(shared, alone);
             frame
         });
         assert_eq!(frames[0].as_ptr(), frames[1].as_ptr());
+
+        // These have to encode for themselves.
+        for (encoder, cursor) in [(&after_return, 7), (&fresh, 9)] {
+            let mut unchanged = encoder.clone();
+            assert_eq!(append.events(&mut unchanged, cursor, |_| None), None);
+            assert_eq!(unchanged, *encoder);
+        }
     }
 }

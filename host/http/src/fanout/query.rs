@@ -1,9 +1,11 @@
 //! One read for live readers, on the node that owns the stream. Its types are also a peer message.
 
+use super::MAX_PIECE;
 use crate::error::hide_store_error;
 use crate::shared::Shared;
+use futures_util::{StreamExt, stream};
 use headwater_metadata::{CloseReason, NodeId, Position, StreamId};
-use headwater_node_stream::{Body, ReadFrom, StreamError};
+use headwater_node_stream::{Body, Read, ReadFrom, StreamError};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -15,7 +17,8 @@ pub struct Query {
     pub offsets: StreamId,
     #[serde(with = "Origin")]
     pub from: ReadFrom,
-    /// Approximate size of the result.
+    /// Approximate size of the result, which ends with an append. Below [`MAX_PIECE`] it is exact instead, unless the
+    /// owner runs release 0.1.5 or earlier.
     pub limit: u64,
     /// How long to wait for data after a position.
     pub wait: Duration,
@@ -119,7 +122,10 @@ impl Query {
         if stream.is_some_and(|(offsets, _)| offsets != self.offsets) {
             return Err(ReadError::Declined);
         }
-        let read = read?;
+        let mut read = read?;
+        if (1..MAX_PIECE as u64).contains(&self.limit) && read.len() > self.limit {
+            read = truncate(read, self.limit);
+        }
         let close_reason = if read.eof {
             streams
                 .ending(self.stream)
@@ -137,6 +143,26 @@ impl Query {
             close_reason,
         };
         Ok((extent, read.body))
+    }
+}
+
+/// The first `length` bytes of a read, for a reader that has no memory for the rest.
+fn truncate(read: Read, length: u64) -> Read {
+    let pieces = stream::try_unfold((read.body, length as usize), |(mut body, left)| async move {
+        if left == 0 {
+            return Ok(None);
+        }
+        let Some(mut piece) = body.next().await.transpose()? else { return Ok(None) };
+        piece.truncate(left);
+        let left = left - piece.len();
+        Ok(Some((piece, (body, left))))
+    });
+    Read {
+        next: Position(read.start.0 + length),
+        up_to_date: false,
+        eof: false,
+        body: pieces.boxed(),
+        ..read
     }
 }
 

@@ -7,6 +7,8 @@ use super::feed::{self, Append, KEEPALIVE_INTERVAL, Window};
 use super::query::{Extent, ReadError};
 use super::source::{Sessions, Source};
 use super::{FanoutCounters, MAX_PIECE};
+use crate::capacity::Origin;
+use crate::route::owner_of;
 use crate::shared::Shared;
 use crate::target::Target;
 use bytes::Bytes;
@@ -209,7 +211,7 @@ impl Reader {
 
     /// Waits for what follows `position`.
     pub async fn next(&mut self, position: Position, limit: u64) -> Result<Next, ReadError> {
-        if let Some(next) = self.next_from_feed(position).await {
+        if let Some(next) = self.next_from_feed(position, limit).await {
             self.count_shared();
             return next;
         }
@@ -236,7 +238,7 @@ impl Reader {
         }
     }
 
-    async fn next_from_feed(&mut self, position: Position) -> Option<Result<Next, ReadError>> {
+    async fn next_from_feed(&mut self, position: Position, limit: u64) -> Option<Result<Next, ReadError>> {
         if self.feed.is_none() && self.is_confirmed {
             self.feed = self.audience.feed();
         }
@@ -256,7 +258,7 @@ impl Reader {
                 let has_news =
                     |last: Extent| last.next > position || (last.next == position && (last.eof || is_quiet));
                 if window.last.is_some_and(has_news) {
-                    break window.read(position, MAX_PIECE as u64)?;
+                    break window.read(position, limit.min(MAX_PIECE as u64))?;
                 }
             }
             if feed.changed().await.is_err() {
@@ -285,6 +287,15 @@ impl Reader {
         Some(Next::Own(extent, bytes))
     }
 
+    /// Where this reader's own reads come from.
+    pub fn origin(&self) -> Origin {
+        let Source { shared, id, .. } = &self.audience.source;
+        match owner_of(&shared.log.view(), *id) {
+            Some(owner) if owner != shared.node => Origin::Peer,
+            _ => Origin::Local,
+        }
+    }
+
     fn now(&self) -> Duration {
         self.audience.source.shared.env.clock.monotonic()
     }
@@ -301,7 +312,8 @@ impl Reader {
         Ok(self.result(extent, source.resumable(extent, body)))
     }
 
-    fn buffered(&self, extent: Extent, bytes: Bytes) -> Read {
+    /// A read of bytes that are in memory.
+    pub fn buffered(&self, extent: Extent, bytes: Bytes) -> Read {
         self.result(extent, stream::iter((!bytes.is_empty()).then_some(Ok(bytes))).boxed())
     }
 

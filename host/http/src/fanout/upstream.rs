@@ -5,7 +5,8 @@
 
 use super::MAX_PIECE;
 use super::query::{Extent, Query, ReadError, ReadResult};
-use crate::body::BoxError;
+use crate::body::{Body, BoxError};
+use crate::capacity::{Origin, Reservation};
 use crate::counters::Gauge;
 use crate::error::RETRY_AFTER;
 use crate::shared::Shared;
@@ -14,13 +15,15 @@ use futures_util::{StreamExt, TryStreamExt};
 use headwater_env::count;
 use headwater_metadata::NodeId;
 use headwater_node_peer::ForwardBody;
-use headwater_node_stream::StreamError;
+use headwater_node_protocol::limits::REQUEST_TIMEOUT;
+use headwater_node_stream::{self as stream, StreamError};
 use headwater_node_transport::full;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::time::Duration;
 
 /// The HTTP method of a query.
 pub const METHOD: &str = "HEADWATER-FOLLOW";
@@ -68,18 +71,49 @@ async fn run(shared: &Shared, query: Option<Query>) -> Result<(Extent, ForwardBo
     }
     let _waiting = (!query.wait.is_zero()).then(|| Gauge::new(&shared.counters, |c| &c.live_readers));
     let mut stop = shared.stop.subscribe();
+    let mut reservation = None;
     let (extent, body) = tokio::select! {
         biased;
         _ = stop.wait_for(|stop| *stop) => Err(ReadError::unavailable("the stream's owner is stopping")),
-        read = query.run(shared) => read,
+        read = read_within_memory(shared, query, &mut reservation) => read,
     }?;
-    if extent.len() > MAX_PIECE as u64 {
+
+    let mut body = if extent.len() > MAX_PIECE as u64 {
         let frames = body.map_ok(Frame::data).map_err(BoxError::from);
-        return Ok((extent, StreamBody::new(frames).boxed_unsync()));
+        Body::Stream(StreamBody::new(frames).boxed_unsync())
+    } else {
+        // One frame also ends the response, so the receiver never has to reset it.
+        let pieces: Vec<Bytes> = body.try_collect().await.map_err(|error| ReadError::of(error, shared))?;
+        Body::Full(pieces.concat().into())
+    };
+    if let Some(reservation) = reservation {
+        shared.hold_response(&mut body, reservation, None);
     }
-    // One frame also ends the response, so the receiver never has to reset it.
-    let pieces: Vec<Bytes> = body.try_collect().await.map_err(|error| ReadError::of(error, shared))?;
-    Ok((extent, full(pieces.concat())))
+    Ok((extent, body.boxed_unsync()))
+}
+
+/// Runs a query and reserves the memory of its result. If there is none, it waits without the result and reads again.
+async fn read_within_memory(
+    shared: &Shared,
+    mut query: Query,
+    reservation: &mut Option<Reservation>,
+) -> Result<(Extent, stream::Body), ReadError> {
+    let mut deadline = None;
+    loop {
+        let bytes = {
+            let (extent, body) = query.run(shared).await?;
+            let bytes = Origin::Local.memory_for(extent.len());
+            if shared.try_reserve_response(reservation, bytes) {
+                return Ok((extent, body));
+            }
+            bytes
+        };
+
+        let deadline = *deadline.get_or_insert_with(|| shared.env.clock.monotonic() + REQUEST_TIMEOUT);
+        let reserved = Box::pin(shared.reserve_response(bytes, deadline)).await;
+        *reservation = reserved.map_err(|_| ReadError::unavailable("the stream's owner is low on memory"))?;
+        query.wait = Duration::ZERO;
+    }
 }
 
 fn encode(headers: &mut HeaderMap, message: &impl Serialize) {

@@ -3,7 +3,10 @@
 //! Each entry passes through the frontend like the single request that it stands for, so no check exists twice.
 
 use crate::access::{Credential, Gate};
+use crate::batch::memory::{Plan, Sizes};
+use crate::batch::order::{self, Link, Turn};
 use crate::body::Body;
+use crate::capacity::{ALLOWANCE, Abort, Reservation, ResponseMemory, hold_until_written};
 use crate::error::Problem;
 use crate::frontend::Frontend;
 use crate::request::Sender;
@@ -19,17 +22,13 @@ use headwater_node_protocol::name::BadName;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header, request};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::coop::unconstrained;
 
 /// What follows the reserved segment.
 pub const PATH: &str = "appends";
-
-/// The approximate memory of a running entry, without its name, headers and body.
-const ENTRY_OVERHEAD: usize = 4 << 10;
-/// The same for a header, without its value.
-const HEADER_OVERHEAD: usize = 128;
 
 /// Whether a path is that of a batch, in its usual spelling.
 pub fn is_batch_path(path: &str) -> bool {
@@ -49,8 +48,10 @@ pub async fn handle(
         // The entries count against the rates, so the batch does not.
         upload.credential = Some(Credential::new(Gate { auth, sender, head }.bearer().await?, false));
     }
-    let entries = match read_entries(head, root, upload).await {
-        Ok(entries) => entries,
+    let headers = common_headers(&head.headers, id);
+    let sizes = Sizes::new(&headers, frontend.shared.settings.memory.max_body());
+    let (entries, plan, reservation) = match read_entries(head, root, upload, sizes).await {
+        Ok(read) => read,
         Err(problem) => {
             if let Some((auth, credential)) = auth.zip(upload.credential.as_ref()) {
                 auth.admit(&credential.grant)?;
@@ -59,24 +60,57 @@ pub async fn handle(
             return Err(problem);
         }
     };
+    upload.discard();
+
+    let memory = ResponseMemory::new(reservation);
+    memory.shrink_to(plan.bytes);
+    let abort = frontend.connection.as_ref().map(Abort::of_this_response);
     let batch = Batch {
         frontend: frontend.clone(),
         sender,
         uri: head.uri.clone(),
         version: head.version,
-        headers: common_headers(&head.headers, id),
+        headers,
         deadline: upload.deadline(),
+        slots: Semaphore::new(plan.max_running),
+        memory: memory.clone(),
+        abort: abort.clone(),
     };
-    let memory = upload.exchange(batch.memory_of(&entries)).await?;
-    // On a task of their own, entries finish even if the client does not read the response.
+    // On a task of their own, entries finish even if the client does not read the response, or hangs up.
     let (output, results) = mpsc::channel(entries.len());
     tokio::spawn(batch.run(entries, output));
+
     let mut response = respond(results).await?;
-    response.body_mut().hold(memory);
+    if !matches!(response.body(), Body::Full(lines) if lines.len() <= ALLOWANCE) {
+        hold_until_written(response.body_mut(), memory, abort.as_ref());
+    }
     Ok(response)
 }
 
-async fn read_entries(head: &request::Parts, root: &str, upload: &mut Upload) -> Result<Vec<Entry>, Problem> {
+/// Reads and parses a batch, with the memory to run it.
+async fn read_entries(
+    head: &request::Parts,
+    root: &str,
+    upload: &mut Upload,
+    sizes: Sizes,
+) -> Result<(Vec<Entry>, Plan, Reservation), Problem> {
+    check_head(head, root)?;
+    let body = upload.buffer_at_most(MAX_BATCH_BODY).await?;
+
+    // Entries are far larger than their text, so a batch waits without them. A second round has the exact size.
+    let mut bytes = sizes.estimate(root, &body);
+    loop {
+        let reservation = upload.reserve_parsed(bytes).await?;
+        let entries = parse(root, &body)?;
+        let plan = sizes.plan(&entries)?;
+        if plan.bytes <= bytes {
+            return Ok((entries, plan, reservation));
+        }
+        bytes = plan.bytes;
+    }
+}
+
+fn check_head(head: &request::Parts, root: &str) -> Result<(), Problem> {
     if head.method != Method::POST {
         return Err(Problem::only_method(&Method::POST));
     }
@@ -92,8 +126,11 @@ async fn read_entries(head: &request::Parts, root: &str, upload: &mut Upload) ->
             return Err(Problem::bad("invalid-batch", detail));
         }
     }
-    let body = upload.buffer_at_most(MAX_BATCH_BODY).await?;
-    appends::parse(root, &body).map_err(|error| match error {
+    Ok(())
+}
+
+fn parse(root: &str, body: &[u8]) -> Result<Vec<Entry>, Problem> {
+    appends::parse(root, body).map_err(|error| match error {
         BadBatch::TooManyEntries => {
             Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", error.to_string())
         }
@@ -145,58 +182,59 @@ struct Batch {
     version: Version,
     headers: HeaderMap,
     deadline: Duration,
+    /// One for each entry that `memory` lets run.
+    slots: Semaphore,
+    /// Lives as long as the entries run, and then as long as their results are not written.
+    memory: Arc<ResponseMemory>,
+    abort: Option<Abort>,
 }
 
 impl Batch {
-    fn memory_of(&self, entries: &[Entry]) -> usize {
-        let header_size = |value: &HeaderValue| HEADER_OVERHEAD + value.len();
-        let common = ENTRY_OVERHEAD + self.headers.values().map(header_size).sum::<usize>();
-        let mut total = 0;
-        for entry in entries {
-            total += common + entry.name.len() + entry.path.as_str().len() + entry.body.len();
-            total += entry.headers.iter().map(|(_, value)| header_size(value)).sum::<usize>();
-        }
-        total
-    }
-
     /// Runs the entries of different streams concurrently, and those of one stream in order.
     async fn run(self, entries: Vec<Entry>, output: mpsc::Sender<Results>) {
-        let start = |index: usize, entry: Entry| {
-            let is_open = self.frontend.shared.log.view().is_open_name(&entry.name);
-            let response = self.frontend.respond_in_batch(self.sender, self.request(entry), is_open);
-            response.map(move |response| (index, response))
-        };
+        let links = order::link(entries.iter().map(|entry| &entry.name));
         let mut running = FuturesUnordered::new();
-        let mut successors = BTreeMap::new();
-        let predecessors = find_predecessors(&entries);
-        for (index, entry) in entries.into_iter().enumerate() {
-            match predecessors[index] {
-                None => running.push(start(index, entry)),
-                Some(predecessor) => drop(successors.insert(predecessor, (index, entry))),
-            }
+        for (index, (entry, link)) in entries.into_iter().zip(links).enumerate() {
+            running.push(self.run_entry(entry, link).map(move |response| (index, response)));
         }
+
         let mut lines = Vec::new();
+        let mut total = 0;
+        // The channel has room for every result. Sending fails only if the client is gone.
         while !running.is_empty() {
             // Results leave when no entry can make progress, so those that finish together travel together.
             tokio::select! {
                 biased;
-                Some((index, response)) = running.next() => {
-                    appends::put_result(&mut lines, index, &response);
-                    if let Some((index, entry)) = successors.remove(&index) {
-                        running.push(start(index, entry));
-                    }
-                }
+                Some((index, response)) = running.next() => appends::put_result(&mut lines, index, &response),
                 () = tokio::task::yield_now(), if !lines.is_empty() => {
-                    // The channel has room for every result, and the next branch notices a client that is gone.
+                    total += lines.capacity();
                     let _ = output.try_send(Results { lines: std::mem::take(&mut lines).into(), are_last: false });
                 }
-                () = output.closed() => return,
             }
+        }
+
+        total += lines.capacity();
+        self.memory.shrink_to(total);
+        if let Some(abort) = self.abort.clone().filter(|_| total > ALLOWANCE) {
+            self.memory.watch(&self.frontend.shared.capacity.uploads, abort);
         }
         let _ = output.try_send(Results { lines: lines.into(), are_last: true });
     }
 
-    fn request(&self, entry: Entry) -> Request<Source> {
+    async fn run_entry(&self, entry: Entry, mut link: Link) -> Response<Bytes> {
+        // Tokio would otherwise make the task yield midway, and the entries would need several writes of the WAL.
+        let turn = unconstrained(link.wait_to_start()).await;
+        let slot = unconstrained(self.slots.acquire()).await;
+        let is_open = self.frontend.shared.log.view().is_open_name(&entry.name);
+        let response = self.frontend.respond_in_batch(self.sender, self.request(entry, turn), is_open);
+        let response = response.await;
+        drop(slot);
+
+        link.finish().await;
+        response
+    }
+
+    fn request(&self, entry: Entry, turn: Option<Box<Turn>>) -> Request<Source> {
         let mut headers = HeaderMap::with_capacity(self.headers.len() + entry.headers.len() + 1);
         for (name, value) in &self.headers {
             headers.append(name, value.clone());
@@ -206,17 +244,11 @@ impl Batch {
         // HTTP/2 carries the host in the URI.
         let mut uri = self.uri.clone().into_parts();
         uri.path_and_query = Some(entry.path);
-        let mut request = Request::new(Source::Entry { body: entry.body, deadline: self.deadline });
+        let mut request = Request::new(Source::Entry { body: entry.body, deadline: self.deadline, turn });
         *request.method_mut() = Method::POST;
         *request.uri_mut() = Uri::from_parts(uri).unwrap_or_default();
         *request.version_mut() = self.version;
         *request.headers_mut() = headers;
         request
     }
-}
-
-/// For each entry, the index of the previous one for the same stream.
-fn find_predecessors(entries: &[Entry]) -> Vec<Option<usize>> {
-    let mut latest = BTreeMap::new();
-    entries.iter().enumerate().map(|(index, entry)| latest.insert(&entry.name, index)).collect()
 }

@@ -1,7 +1,11 @@
 //! Streams a live read as server-sent events until `--sse-life` or its credential expires.
+//!
+//! While it waits for its client, a response keeps the rest of a read only if there is memory for that. Otherwise it
+//! keeps just its position, and reads again.
 
 use crate::access::limit_wait;
 use crate::body::{Body, BoxError};
+use crate::capacity::{EventQueue, Origin, Parked, SMALL_PIECE, SMALLEST_PIECE};
 use crate::counters::Gauge;
 use crate::error::RETRY_AFTER;
 use crate::fanout::{MAX_PIECE, Next, ReadError, Reader};
@@ -23,19 +27,21 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// Approximate size of one read.
 pub const EVENTS: u64 = 256 << 10;
+/// The size of a read if there is memory for its frame, but none to keep a rest. Below [`MAX_PIECE`], so it is exact.
+const ONE_FRAME: u64 = 48 << 10;
 
 /// The state of one SSE response.
 pub struct Follower {
     encoder: Encoder,
     /// Where the response begins, until it has encoded a byte.
     start: Option<Position>,
-    /// Where the read in flight ends, or the next one begins.
+    /// The position after the last byte that was encoded.
     position: Position,
     /// Whether that position is the tail.
     up_to_date: bool,
-    read: Option<Read>,
-    /// Bytes taken from `read` and not yet encoded.
-    unsent: Bytes,
+    /// What follows that position, if it was read already.
+    parked: Option<Parked<Backlog>>,
+    queue: EventQueue,
     /// Resolves when the response's time is up or it is interrupted. Registered once, not for every event.
     ended: Relay<BoxFuture<'static, ()>>,
     cursor: u64,
@@ -43,6 +49,19 @@ pub struct Follower {
     reader: Reader,
     over: bool,
     _waiting: Gauge,
+}
+
+/// A read that is not completely encoded.
+struct Backlog {
+    read: Read,
+    /// Bytes taken from the read and not yet encoded.
+    unsent: Bytes,
+}
+
+/// What a reader has waited for.
+enum Arrival {
+    Frame(Bytes),
+    Read(Read),
 }
 
 impl Follower {
@@ -69,20 +88,22 @@ impl Follower {
             }
         };
         reader.is_confirmed |= read.up_to_date;
-        Follower {
+        let mut follower = Follower {
             encoder: Encoder::new(encoding, target.lineage.clone(), read.start),
             start: Some(read.start),
-            position: read.next,
-            up_to_date: read.up_to_date,
-            read: Some(read),
-            unsent: Bytes::new(),
+            position: read.start,
+            up_to_date: false,
+            parked: None,
+            queue: EventQueue::new(shared.clone()),
             ended: Relay::new(Box::pin(ended)),
             cursor,
             reader,
             over: false,
             _waiting: Gauge::new(&shared.counters, |c| &c.live_readers),
             shared,
-        }
+        };
+        follower.park(Backlog { read, unsent: Bytes::new() });
+        follower
     }
 
     /// The events as the body of a response. With `reports_start`, a control event first gives the offset at which
@@ -102,51 +123,124 @@ impl Follower {
     }
 
     async fn next(&mut self) -> Option<Result<Bytes, BoxError>> {
-        loop {
-            if self.over {
-                return None;
+        while !self.over {
+            self.queue.ready().await;
+            match self.next_frame().await {
+                Ok(frame) if frame.is_empty() => {}
+                Ok(frame) => return Some(Ok(self.queue.push(frame))),
+                // Abort the response: the announced data is missing.
+                Err(error) => {
+                    self.over = true;
+                    return Some(Err(error.into()));
+                }
             }
-            let events = match self.read.take() {
-                Some(read) => match self.piece(read).await {
-                    Ok(events) => events.into(),
-                    // Abort the response: the announced data is missing.
-                    Err(error) => {
-                        self.over = true;
-                        return Some(Err(error.into()));
-                    }
-                },
-                None => self.follow().await?,
-            };
-            if !events.is_empty() {
-                return Some(Ok(events));
+        }
+        None
+    }
+
+    /// The next events, which may be none.
+    async fn next_frame(&mut self) -> Result<Bytes, StreamError> {
+        if let Some(backlog) = self.parked.take().and_then(Parked::take) {
+            return self.piece(backlog).await;
+        }
+        match self.follow().await {
+            Some(Arrival::Frame(frame)) => Ok(frame),
+            Some(Arrival::Read(read)) => self.piece(Backlog { read, unsent: Bytes::new() }).await,
+            None if self.encoder.is_inside_event() => {
+                let reason = "the stream changed during the read";
+                Err(StreamError::Unavailable { reason, retry_after: RETRY_AFTER })
+            }
+            None => {
+                self.over = true;
+                Ok(Bytes::new())
             }
         }
     }
 
     /// The next piece of a read, as events.
-    async fn piece(&mut self, mut read: Read) -> Result<String, StreamError> {
+    async fn piece(&mut self, mut backlog: Backlog) -> Result<Bytes, StreamError> {
+        let Backlog { read, unsent } = &mut backlog;
         let done = State { up_to_date: read.up_to_date, closed: read.eof, cursor: self.cursor };
         if read.eof
             && let Some(reason) = self.reader.close_reason()
         {
             self.encoder.set_close_reason(reason);
         }
-        if self.unsent.is_empty() {
-            let Some(piece) = read.body.next().await else {
-                self.over = read.eof;
-                return Ok(self.encoder.piece(&[], Some(done), self.cursor));
-            };
-            self.unsent = piece?;
+
+        while unsent.is_empty() && self.position < read.next {
+            let Some(piece) = read.body.next().await else { break };
+            *unsent = piece?;
         }
-        let piece = self.unsent.split_to(self.unsent.len().min(MAX_PIECE));
-        self.look_back(&piece).await?;
-        read.start.0 += piece.len() as u64;
-        if read.start == read.next {
+        self.look_back(unsent).await?;
+
+        let is_last = unsent.is_empty() || self.position.0 + unsent.len() as u64 == read.next.0;
+        let frame = self.encode(unsent, is_last.then_some(done));
+        if is_last && unsent.is_empty() {
+            self.up_to_date = read.up_to_date;
             self.over = read.eof;
-            return Ok(self.encoder.piece(&piece, Some(done), self.cursor));
+        } else {
+            self.up_to_date = false;
+            self.park(backlog);
         }
-        self.read = Some(read);
-        Ok(self.encoder.piece(&piece, None, self.cursor))
+        Ok(frame)
+    }
+
+    /// Encodes as much of `unsent` as there is memory for, and removes that. `done` is the state after all of it.
+    fn encode(&mut self, unsent: &mut Bytes, done: Option<State>) -> Bytes {
+        let is_short_of_memory = self.is_short_of_memory();
+        let mut most = if self.queue.has_room(MAX_PIECE) { MAX_PIECE } else { SMALL_PIECE };
+        loop {
+            let mut piece = &unsent[..unsent.len().min(most)];
+            let ends_with_append = piece.len() == unsent.len() && done.is_some_and(|done| done.up_to_date);
+            if is_short_of_memory && !ends_with_append {
+                // The rest may be dropped, and the response should then be able to end.
+                piece = &piece[..self.encoder.whole_events(piece)];
+            }
+
+            let mut encoder = self.encoder.clone();
+            let mut events = encoder.piece(piece, done.filter(|_| piece.len() == unsent.len()), self.cursor);
+            events.shrink_to_fit();
+            if let Some(frame) = self.queue.reserve(events.into()) {
+                if most < MAX_PIECE && !ends_with_append {
+                    count(&self.shared.capacity.counters.shortened_events);
+                }
+                self.encoder = encoder;
+                self.position.0 += piece.len() as u64;
+                *unsent = unsent.slice(piece.len()..);
+                return frame;
+            }
+            most = if piece.len() > SMALL_PIECE { SMALL_PIECE } else { SMALLEST_PIECE };
+        }
+    }
+
+    /// Keeps the rest of a read for the next frame, if there is memory for it.
+    fn park(&mut self, backlog: Backlog) {
+        let share = self.shared.capacity.responses.as_ref().filter(|_| !backlog.read.is_empty());
+        if share.is_some() && self.is_short_of_memory() {
+            return;
+        }
+
+        // The rest keeps the whole of its current piece alive.
+        let length = backlog.read.next.0 - self.position.0 + MAX_PIECE as u64;
+        let bytes = share.map_or(0, |_| self.reader.origin().memory_for(length));
+        self.parked = Parked::new(backlog, share, bytes);
+    }
+
+    /// Whether there may be no memory to keep the rest of a read.
+    fn is_short_of_memory(&self) -> bool {
+        let share = self.shared.capacity.responses.as_ref();
+        share.is_some_and(|share| !share.has_room(Origin::Peer.memory_for(u64::MAX), self.queue.is_slow()))
+    }
+
+    /// How much to read at once, so that little of it has to be dropped.
+    fn read_limit(&self) -> u64 {
+        if !self.is_short_of_memory() {
+            EVENTS
+        } else if self.queue.has_room(MAX_PIECE) {
+            ONE_FRAME
+        } else {
+            SMALL_PIECE as u64
+        }
     }
 
     /// Before the first bytes, gives the encoder the state of a reader that had stayed connected.
@@ -183,33 +277,38 @@ impl Follower {
         Ok(())
     }
 
-    /// Waits for data. Keep-alive comments detect disconnected readers.
-    async fn follow(&mut self) -> Option<Bytes> {
+    /// Waits for data. Keep-alive comments detect disconnected readers. Returns `None` if the response must end.
+    async fn follow(&mut self) -> Option<Arrival> {
+        let limit = self.read_limit();
         let next = tokio::select! {
             biased;
-            () = &mut self.ended => return None,
-            next = self.reader.next(self.position, EVENTS) => next,
+            () = &mut self.ended, if !self.encoder.is_inside_event() => return None,
+            next = self.reader.next(self.position, limit) => next,
         };
+
         // The tail may only now be confirmed.
         let is_news = |read: &Read| !read.is_empty() || read.eof || (read.up_to_date && !self.up_to_date);
         match next {
             Ok(Next::Append(append)) => {
-                (self.position, self.up_to_date) = (append.extent.next, true);
                 self.look_back(&append.bytes).await.ok()?;
-                Some(append.events(&mut self.encoder, self.cursor))
+                let Some(frame) = append.events(&mut self.encoder, self.cursor, |it| self.queue.reserve(it))
+                else {
+                    return Some(Arrival::Read(self.reader.buffered(append.extent, append.bytes.clone())));
+                };
+                self.position = append.extent.next;
+                self.up_to_date = true;
+                Some(Arrival::Frame(frame))
             }
-            Ok(Next::Own(extent, bytes)) => {
-                (self.position, self.up_to_date) = (extent.next, true);
+            Ok(Next::Own(extent, bytes)) if bytes.len() <= SMALLEST_PIECE => {
                 self.look_back(&bytes).await.ok()?;
+                self.position = extent.next;
+                self.up_to_date = true;
                 let state = State { up_to_date: true, closed: false, cursor: self.cursor };
-                Some(self.encoder.piece(&bytes, Some(state), self.cursor).into())
+                Some(Arrival::Frame(self.encoder.piece(&bytes, Some(state), self.cursor).into()))
             }
-            Ok(Next::Read(read)) if !is_news(&read) => Some(Bytes::from_static(b":\n\n")),
-            Ok(Next::Read(read)) => {
-                (self.position, self.up_to_date) = (read.next, read.up_to_date);
-                self.read = Some(read);
-                Some(Bytes::new())
-            }
+            Ok(Next::Own(extent, bytes)) => Some(Arrival::Read(self.reader.buffered(extent, bytes))),
+            Ok(Next::Read(read)) if !is_news(&read) => Some(Arrival::Frame(Bytes::from_static(b":\n\n"))),
+            Ok(Next::Read(read)) => Some(Arrival::Read(read)),
             // Deleted, trimmed or without an owner: the client finds out when it reconnects.
             Err(error) => {
                 tracing::debug!(?error, "live read ended");

@@ -4,18 +4,21 @@ use super::subscriptions::json_response;
 use crate::body::Body;
 use crate::error::Problem;
 use crate::shared::Shared;
+use crate::upload::Upload;
 use headwater_metadata::storage::Order;
-use headwater_metadata::{CloseReason, canonical_name, canonical_prefix};
+use headwater_metadata::{CloseReason, Stream, View, canonical_name, canonical_prefix};
 use headwater_node_auth::{Denial, Grant, Permission};
 use headwater_node_protocol::time;
 use http::{Response, StatusCode};
 use serde_json::json;
-use std::time::Duration;
+use std::sync::Arc;
 
 /// What follows the reserved segment.
 pub const PATH: &str = "streams";
 const DEFAULT_LIMIT: usize = 100;
 const MAX_LIMIT: usize = 1000;
+/// The most that an entry takes besides its name and content type.
+const ENTRY_OVERHEAD: usize = 128;
 
 #[derive(Debug, Default, PartialEq)]
 pub struct Query {
@@ -63,26 +66,62 @@ pub async fn list(
     grant: Option<&Grant>,
     root: &str,
     query: Query,
-    deadline: Duration,
+    upload: &mut Upload,
 ) -> Result<Response<Body>, Problem> {
+    let deadline = upload.deadline();
     let prefix = canonical_prefix(query.prefix.as_deref().unwrap_or(root));
     let scope = grant.map(Grant::scope);
     if scope.is_some_and(|scope| !scope.allows_all(Permission::List, &prefix)) {
         return Err(Denial::Forbidden(Permission::List).into());
     }
     shared.read_barrier(deadline).await?;
-    let page = {
-        let view = shared.log.view();
+
+    let response = loop {
+        let bytes = {
+            let view = shared.log.view();
+            let page = Page::find(&view, &query, &prefix, grant);
+            let bytes = page.size();
+            if shared.try_reserve_response(&mut upload.response_memory, bytes) {
+                break page.response(&view);
+            }
+            bytes
+        };
+        upload.response_memory = shared.reserve_response(bytes, deadline).await?;
+    };
+
+    let archived = shared.with_deadline(deadline, shared.log.archive_observable()).await?;
+    archived.map_err(|error| Problem::store_failed(&error))?;
+    Ok(response)
+}
+
+/// The streams of one response.
+struct Page {
+    streams: Vec<Arc<Stream>>,
+    has_more: bool,
+}
+
+impl Page {
+    fn find(view: &View, query: &Query, prefix: &str, grant: Option<&Grant>) -> Page {
+        let scope = grant.map(Grant::scope);
         // A name from cluster version 14 may begin with the prefix and lead out of it.
-        let mut streams = view
-            .streams_in_order(query.after.as_deref(), &prefix, query.order.unwrap_or(Order::Ascending))
+        let mut all = view
+            .streams_in_order(query.after.as_deref(), prefix, query.order.unwrap_or(Order::Ascending))
             .filter(|stream| {
                 scope.is_none_or(|it| it.allows(Permission::List, &canonical_name(&stream.name)))
             })
             .fuse();
-        let page: Vec<_> = streams.by_ref().take(query.limit.unwrap_or(DEFAULT_LIMIT)).collect();
-        let next = streams.next().and(page.last()).map(|last| &last.name);
-        let entries = page.iter().map(|stream| {
+        let streams = all.by_ref().take(query.limit.unwrap_or(DEFAULT_LIMIT)).cloned().collect();
+        Page { streams, has_more: all.next().is_some() }
+    }
+
+    /// The approximate size of the response.
+    fn size(&self) -> usize {
+        self.streams.iter().map(|stream| ENTRY_OVERHEAD + stream.name.len() + stream.content_type.len()).sum()
+    }
+
+    fn response(&self, view: &View) -> Response<Body> {
+        let next = self.streams.last().filter(|_| self.has_more).map(|last| &last.name);
+        let entries = self.streams.iter().map(|stream| {
             json!({
                 "name": stream.name,
                 "content_type": stream.content_type,
@@ -91,9 +130,6 @@ pub async fn list(
                 "close_reason": view.close_reason(stream.id).map(CloseReason::as_str),
             })
         });
-        json!({ "streams": entries.collect::<Vec<_>>(), "next": next })
-    };
-    let archived = shared.with_deadline(deadline, shared.log.archive_observable()).await?;
-    archived.map_err(|error| Problem::store_failed(&error))?;
-    Ok(json_response(StatusCode::OK, &page))
+        json_response(StatusCode::OK, &json!({ "streams": entries.collect::<Vec<_>>(), "next": next }))
+    }
 }

@@ -3,6 +3,7 @@
 use super::{action, appends, listing, signed_url, subscriptions, usage};
 use crate::access::{Credential, Gate};
 use crate::body::Body;
+use crate::capacity::Origin;
 use crate::error::Problem;
 use crate::request::Sender;
 use crate::route::PolicyInput;
@@ -51,7 +52,7 @@ pub async fn handle(
     let disabled = |detail: &'static str| Problem::new(StatusCode::NOT_FOUND, "auth-disabled", detail);
     let require =
         |method: Method| if head.method == method { Ok(()) } else { Err(Problem::only_method(&method)) };
-    match rest {
+    let result = match rest {
         // Without tokens, a name that cannot be guessed may be all that protects a stream.
         listing::PATH | usage::PATH if grant.is_none() && !shared.settings.allow_listing => {
             Err(disabled("listing needs a node that runs with `--allow-listing` or `--auth required`"))
@@ -59,7 +60,7 @@ pub async fn handle(
         listing::PATH => {
             require(Method::GET)?;
             let query = listing::Query::parse(head.uri.query().unwrap_or_default())?;
-            listing::list(shared, grant.as_deref(), root, query, upload.deadline()).await
+            listing::list(shared, grant.as_deref(), root, query, upload).await
         }
         usage::PATH => {
             require(Method::GET)?;
@@ -75,7 +76,14 @@ pub async fn handle(
             shared.with_quorum(upload.deadline(), signed_url::sign(auth, &grant, head, &body)).await?
         }
         _ => subscriptions::Reserved { shared, head, root }.handle(rest, upload).await,
+    };
+
+    // A change has already taken effect, so only a read can be refused.
+    let bytes = result.as_ref().map_or(0, |response| Origin::Local.memory_of(response));
+    if !shared.try_reserve_response(&mut upload.response_memory, bytes) && head.method == Method::GET {
+        return Err(shared.refuse_response());
     }
+    result
 }
 
 /// Names the route that a misspelled path was meant for, which would otherwise be reported as a missing subscription.

@@ -12,7 +12,7 @@ use crate::response;
 use crate::shared::Shared;
 use crate::spelling;
 use crate::target::Target;
-use crate::upload::Upload;
+use crate::upload::{KeepAlive, Upload};
 use futures_util::future::Either;
 use headwater_metadata::decision::Cause;
 use headwater_metadata::{CloseOptions, CloseReason, Digest, NodeId, Position, Retention, StreamId};
@@ -319,7 +319,7 @@ impl Handler<'_> {
         let seq = if present.condition { headers::seq(requested)?.map(str::to_owned) } else { None };
         let expected = if present.condition { headers::expected_offset(requested)? } else { None };
         let eof = present.closing && headers::closes(requested);
-        let body = upload.read().await?;
+        let body = upload.read_append(KeepAlive { head: self.head, client: None }).await?;
         // A close without a body ignores the content type.
         let content_type = if body.is_empty() { None } else { appended_type(requested, target)? };
         let body = match content_type {
@@ -345,9 +345,14 @@ impl Handler<'_> {
             Some(_) => Enforcement::Exempt,
             None => Enforcement::Enforced,
         };
-        let appended = self
-            .step(target, upload.deadline(), self.streams.append_with(target.id, append, enforcement, reason))
-            .await;
+        let turn = upload.turn.as_deref();
+        let placed = || {
+            if let Some(turn) = turn {
+                turn.placed(self.streams.session());
+            }
+        };
+        let appended = self.streams.append_with(target.id, append, enforcement, reason, &placed);
+        let appended = self.step(target, upload.deadline(), appended).await;
         let appended =
             appended.map_err(|_| Problem::outcome_unknown("append timed out; it may still be stored"))?;
         let appended = WriteError::flatten(appended);

@@ -6,6 +6,7 @@ use super::live;
 use super::stream::{Failure, Handler};
 use crate::access::{Credential, limit_wait};
 use crate::body::Body;
+use crate::capacity;
 use crate::counters::Gauge;
 use crate::error::{Problem, RETRY_AFTER};
 use crate::fanout::{ReadError, Reader};
@@ -136,6 +137,17 @@ impl Handler<'_> {
         read.map_err(|error| self.relay_failed(error, target))
     }
 
+    /// Reserves the memory for the response that carries `read`, if it is free.
+    fn try_reserve(&self, upload: &mut Upload, origin: &Origin, read: &Read) -> bool {
+        let origin = if matches!(origin, Origin::Remote(..)) {
+            capacity::Origin::Peer
+        } else {
+            capacity::Origin::Local
+        };
+        // A JSON array is one byte longer than its messages.
+        self.shared.try_reserve_response(&mut upload.response_memory, origin.memory_for(read.len() + 1))
+    }
+
     async fn long_poll(
         &self,
         mut origin: Origin,
@@ -167,6 +179,7 @@ impl Handler<'_> {
             read = match more {
                 // Return the tail that this request confirmed: a retry would resolve `now` later and skip appends.
                 Err(failure) if from == ReadFrom::Now && failure.is_retryable() => read,
+                Ok(more) if from == ReadFrom::Now && !self.try_reserve(upload, &origin, &more) => read,
                 more => more?,
             };
         }

@@ -10,7 +10,7 @@ use crate::body::Body;
 use crate::error::Problem;
 use crate::response;
 use crate::shared::Shared;
-use crate::upload::Upload;
+use crate::upload::{KeepAlive, Upload};
 use headwater_env::boxed;
 use headwater_metadata::NodeId;
 use headwater_metadata::version::V16;
@@ -34,10 +34,15 @@ pub async fn forward(
     client: Option<IpAddr>,
     span: Option<&RequestSpan>,
 ) -> Result<Response<Body>, Problem> {
+    if let Some(turn) = upload.turn.as_deref() {
+        boxed(|| turn.wait_for_earlier()).await;
+    }
+
+    let keep_alive = (head.method == Method::POST).then_some(KeepAlive { head, client });
     let is_small = head.method == Method::POST && !upload.is_held_back() && upload.fits(batch::MAX_BODY);
     let batched = is_small.then(|| shared.log.view()).filter(|view| view.version() >= V16);
     if let Some(owner) = batched.and_then(|view| view.session_of(node)) {
-        let body = upload.buffer().await?;
+        let body = upload.buffer(keep_alive).await?;
         let added = Added::new(shared, head, upload, request_id, client, span);
         let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
         let pending = shared.channels.send(owner, target, added.headers(head), &body);
@@ -46,7 +51,7 @@ pub async fn forward(
         }
     }
     let added = Added::new(shared, head, upload, request_id, client, span);
-    boxed(move || send_alone(shared, node, head, upload, added)).await
+    boxed(move || send_alone(shared, node, head, upload, added, keep_alive)).await
 }
 
 /// Forwards a request as an HTTP/2 request of its own.
@@ -56,9 +61,10 @@ async fn send_alone(
     head: &request::Parts,
     upload: &mut Upload,
     added: Added,
+    keep_alive: Option<KeepAlive<'_>>,
 ) -> Result<Response<Body>, Problem> {
     if !upload.is_empty() && upload.fits(MAX_KEPT_BODY) {
-        upload.buffer().await?;
+        upload.buffer(keep_alive).await?;
     }
     let (body, is_delayed) = upload.forward()?;
     let mut request = Request::new(body);
@@ -126,13 +132,13 @@ impl Added {
 }
 
 /// HTTP/2 carries the host in the URI.
-fn requested_host(head: &request::Parts) -> Option<HeaderValue> {
+pub fn requested_host(head: &request::Parts) -> Option<HeaderValue> {
     let requested = head.uri.authority().and_then(|requested| HeaderValue::try_from(requested.as_str()).ok());
     requested.or_else(|| head.headers.get(header::HOST).cloned())
 }
 
 /// The client's headers, without those that concern only its connection.
-fn passed_on(head: &request::Parts) -> impl Iterator<Item = (&HeaderName, &HeaderValue)> {
+pub fn passed_on(head: &request::Parts) -> impl Iterator<Item = (&HeaderName, &HeaderValue)> {
     let names_others = head.headers.contains_key(header::CONNECTION);
     head.headers.iter().filter(move |(name, _)| match name.as_str() {
         "connection" | "keep-alive" | "proxy-connection" | "te" | "trailer" | "transfer-encoding"

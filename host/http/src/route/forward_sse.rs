@@ -3,13 +3,18 @@
 //!
 //! A `data` event and the following `control` event form one unit. A very large event is sent in parts to
 //! bound memory. If it is cut short, the response is aborted.
+//!
+//! The owner keeps sending while the client is slow. If there is no memory for that, the response ends, and the client
+//! reconnects from its last offset.
 
 use crate::admission::AdmittedReader;
-use crate::body::Body;
+use crate::body::{Body, BoxError};
+use crate::capacity::{EventQueue, Origin, Parked, SMALL_PIECE};
 use crate::counters::Gauge;
+use crate::fanout::MAX_PIECE;
 use crate::shared::Shared;
 use bytes::{Bytes, BytesMut};
-use headwater_env::count;
+use headwater_env::{BoxFuture, count};
 use headwater_node_peer::ForwardBody;
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
@@ -17,34 +22,96 @@ use std::sync::Arc;
 
 /// The events of another node.
 pub fn events(body: ForwardBody, shared: Arc<Shared>, reader: Option<&AdmittedReader>) -> Body {
-    let waiting = Gauge::new(&shared.counters, |c| &c.live_readers);
-    let state = (body, Pieces::default(), Box::pin(shared.interruption(reader)), shared, waiting);
-    let frames = futures_util::stream::unfold(state, |mut state| async move {
-        let (body, pieces, interrupted, shared, _) = &mut state;
+    let forwarder = Forwarder {
+        input: Some(Input { body, pieces: Pieces::default(), unsent: Bytes::new() }),
+        parked: None,
+        is_inside_event: false,
+        queue: EventQueue::new(shared.clone()),
+        interrupted: Box::pin(shared.interruption(reader)),
+        _waiting: Gauge::new(&shared.counters, |c| &c.live_readers),
+        shared,
+    };
+    let frames = futures_util::stream::try_unfold(Box::new(forwarder), |mut forwarder| async move {
+        let frame = forwarder.next().await?;
+        Ok::<_, BoxError>(frame.map(|frame| (Frame::data(frame), forwarder)))
+    });
+    Body::Stream(StreamBody::new(frames).boxed_unsync())
+}
+
+/// The state of one forwarded response.
+struct Forwarder {
+    /// Set until the first frame.
+    input: Option<Input>,
+    /// The same between two frames, unless there was no memory for it.
+    parked: Option<Parked<Input>>,
+    /// Whether the client has a part of an event.
+    is_inside_event: bool,
+    queue: EventQueue,
+    interrupted: BoxFuture<'static, &'static str>,
+    shared: Arc<Shared>,
+    _waiting: Gauge,
+}
+
+/// What the owner has sent, and the client has not got yet.
+struct Input {
+    body: ForwardBody,
+    pieces: Pieces,
+    /// Ready to be sent.
+    unsent: Bytes,
+}
+
+impl Forwarder {
+    async fn next(&mut self) -> Result<Option<Bytes>, BoxError> {
+        self.queue.ready().await;
+        let Some(mut input) = self.input.take().or_else(|| self.parked.take()?.take()) else {
+            if self.is_inside_event {
+                return Err("no memory for the rest of a forwarded event".into());
+            }
+            count(&self.shared.counters.sent_away);
+            return Ok(None);
+        };
+        if input.unsent.is_empty() {
+            let Some(events) = self.receive(&mut input).await? else { return Ok(None) };
+            input.unsent = events;
+        }
+
+        // Copied, because a slice would keep the whole buffer alive.
+        let copy = |most: usize| Bytes::copy_from_slice(&input.unsent[..input.unsent.len().min(most)]);
+        let frame = self.queue.reserve(copy(MAX_PIECE)).unwrap_or_else(|| copy(SMALL_PIECE));
+        input.unsent = input.unsent.slice(frame.len()..);
+        self.is_inside_event = input.pieces.parted || !input.unsent.is_empty();
+
+        let bytes = Origin::Peer.memory_for(u64::MAX) + input.unsent.len() + input.pieces.held.len();
+        self.parked = Parked::new(input, self.shared.capacity.responses.as_ref(), bytes);
+        Ok(Some(self.queue.push(frame)))
+    }
+
+    /// Waits for bytes that are ready to be sent. Returns `None` if the response ends.
+    async fn receive(&mut self, input: &mut Input) -> Result<Option<Bytes>, BoxError> {
         loop {
             let frame = tokio::select! {
                 biased;
-                _ = interrupted.as_mut(), if !pieces.parted => return None,
-                frame = body.frame() => frame?,
+                _ = &mut self.interrupted, if !input.pieces.parted => None,
+                frame = input.body.frame() => frame,
             };
             match frame {
-                Ok(frame) => {
-                    let whole = frame.into_data().map(|bytes| pieces.take(&bytes)).unwrap_or_default();
-                    if !whole.is_empty() {
-                        return Some((Ok(Frame::data(whole)), state));
+                None => return Ok(None),
+                Some(Ok(frame)) => {
+                    let events = frame.into_data().map(|bytes| input.pieces.take(&bytes)).unwrap_or_default();
+                    if !events.is_empty() {
+                        return Ok(Some(events));
                     }
                 }
-                Err(error) if pieces.parted => return Some((Err(error), state)),
-                Err(error) => {
+                Some(Err(error)) if input.pieces.parted => return Err(error),
+                Some(Err(error)) => {
                     tracing::debug!(%error, "forwarded event stream was interrupted");
-                    count(&shared.counters.mended);
-                    shared.sent_away().await;
-                    return None;
+                    count(&self.shared.counters.mended);
+                    self.shared.sent_away().await;
+                    return Ok(None);
                 }
             }
         }
-    });
-    Body::Stream(StreamBody::new(frames).boxed_unsync())
+    }
 }
 
 /// Buffered bytes of incomplete events.

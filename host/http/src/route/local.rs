@@ -21,6 +21,10 @@ impl Router<'_> {
         let Some(streams) = self.shared.streams.load_full() else {
             return Err(Problem::no_owner("this node is not serving: it has no session").into());
         };
+        if let Some(turn) = self.upload.turn.as_deref().filter(|turn| !turn.can_follow_in(streams.session()))
+        {
+            boxed(|| turn.wait_for_earlier()).await;
+        }
         match self.request.operation {
             Operation::Create if known.is_none() => self.shared.admit_new_stream(self.input.path)?,
             Operation::Tail => self.admit_reader()?,

@@ -12,10 +12,11 @@ mod redirect;
 mod relay;
 mod remote;
 mod resend;
+mod reserve;
 mod step;
 
 pub use client::CLIENT;
-pub use forward::forward;
+pub use forward::{forward, passed_on, requested_host};
 pub use input::PolicyInput;
 pub use policy::owner_of;
 pub use resend::{Resends, Setback};
@@ -65,11 +66,19 @@ impl Router<'_> {
     pub async fn run(&mut self) -> Result<Response<Body>, Problem> {
         loop {
             let mut seen = 0;
-            {
+            let missing = {
                 let mut outcome = self.attempt(&mut seen).await;
-                if !self.resends.should_resend(self.shared, self.input.sender, self.upload, &mut outcome) {
+                let missing = self.missing_memory(&outcome);
+                if missing.is_none()
+                    && !self.resends.should_resend(self.shared, self.input.sender, self.upload, &mut outcome)
+                {
                     return self.resends.conclude(self.head, self.upload, outcome);
                 }
+                missing
+            };
+            if let Some(bytes) = missing {
+                boxed(|| self.wait_for_memory(bytes)).await?;
+                continue;
             }
             headwater_env::fail_point_blocking!("http.resend");
             boxed(|| self.shared.wait_for_view(seen)).await;

@@ -12,7 +12,11 @@ const PLANNED_WITHOUT_LIMIT: u64 = 2 << 30;
 
 /// The memory that `nodes` in this control group have together, or `None` if they need no limit.
 pub fn limit(env: &Env, nodes: u16) -> Option<u64> {
-    detect(&|path| Some(String::from_utf8_lossy(&env.disk.read(path).ok()?).into_owned()), nodes)
+    detect(&|path| read_text(env, path), nodes)
+}
+
+pub fn read_text(env: &Env, path: &Path) -> Option<String> {
+    Some(String::from_utf8_lossy(&env.disk.read(path).ok()?).into_owned())
 }
 
 fn detect(read: Files, nodes: u16) -> Option<u64> {

@@ -1,7 +1,7 @@
-//! Reads the memory limit of this process's control group, version 1 or 2.
+//! Reads the memory limit of this process's control group, version 1 or 2, and the memory of its sockets.
 
 use super::available::Files;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Version 1 reports the absence of a limit as a number near `i64::MAX`.
 const UNLIMITED: u64 = 1 << 60;
@@ -23,18 +23,41 @@ struct Mount<'a> {
 ///
 /// A container usually sees only its own group. Version 1 still reports what the group inherits, but version 2 does not.
 pub fn limit(read: Files) -> Option<u64> {
-    let groups = read(Path::new("/proc/self/cgroup"))?;
+    let limits = groups(read).into_iter().flat_map(|(version, group)| version.limits(read, &group));
+    limits.flatten().filter(|limit| *limit < UNLIMITED).min()
+}
+
+/// The statistics of the group that holds this process to `limit`. A roomier group may have the sockets of others.
+///
+/// Only version 2 counts sockets against the limit.
+pub fn statistics_file(read: Files, limit: u64) -> Option<PathBuf> {
+    let is_limiting = |(version, group): &(Version, PathBuf)| {
+        matches!(version, Version::V2)
+            && version.limits(read, group).into_iter().flatten().any(|it| it <= limit)
+    };
+    let (_, group) = groups(read).into_iter().find(is_limiting)?;
+    Some(group.join("memory.stat"))
+}
+
+/// The bytes in the socket buffers of a group, from its [`statistics_file`].
+pub fn socket_memory(read: Files, statistics: &Path) -> Option<u64> {
+    read(statistics)?.lines().find_map(|line| line.strip_prefix("sock ")?.parse().ok())
+}
+
+/// The directories of this process's groups, each followed by those of its ancestors.
+fn groups(read: Files) -> Vec<(Version, PathBuf)> {
+    let memberships = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
     let mounts = read(Path::new("/proc/self/mountinfo")).unwrap_or_default();
-    let mut limits = Vec::new();
-    for (version, group) in groups.lines().filter_map(memory_group) {
+    let mut groups = Vec::new();
+    for (version, group) in memberships.lines().filter_map(memory_group) {
         let mount = version.mount(&mounts);
         let below_mount =
             Path::new(group).strip_prefix(mount.root).unwrap_or(Path::new(group.trim_start_matches('/')));
         for ancestor in below_mount.ancestors() {
-            limits.extend(version.limits(read, &Path::new(mount.point).join(ancestor)));
+            groups.push((version, Path::new(mount.point).join(ancestor)));
         }
     }
-    limits.into_iter().flatten().filter(|limit| *limit < UNLIMITED).min()
+    groups
 }
 
 /// Parses a line of `/proc/self/cgroup`. Returns `None` if its hierarchy cannot limit memory.

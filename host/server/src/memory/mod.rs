@@ -11,6 +11,7 @@ use headwater_env::Env;
 use headwater_node_http::{Frontend, MemoryOptions, Pressure};
 use headwater_node_stream::Settings;
 use headwater_store::MemoryBudget;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -67,7 +68,7 @@ pub fn frontend_options(budget: MemoryBudget) -> MemoryOptions {
     }
 }
 
-/// Tells the frontend how close resident memory is to `limit`, until cancelled.
+/// Tells the frontend how close the memory in use is to `limit`, until cancelled.
 pub async fn monitor(env: Env, limit: u64, frontend: Frontend) {
     if limit < MemoryBudget::MIN_LIMIT {
         let minimum = MemoryBudget::MIN_LIMIT;
@@ -79,15 +80,20 @@ pub async fn monitor(env: Env, limit: u64, frontend: Frontend) {
     }
     let limit = limit.max(MemoryBudget::MIN_LIMIT);
     tracing::info!(limit, "sized caches and queues for the memory limit");
+    let read = |path: &Path| available::read_text(&env, path);
+    let statistics = cgroup::statistics_file(&read, limit);
     let mut next_warning = Duration::ZERO;
     loop {
         let resident = headwater_node_control::used_memory(&env);
-        let pressure = Pressure::of(resident, limit);
-        frontend.set_memory_pressure(pressure);
+        let sockets = statistics.as_deref().and_then(|file| cgroup::socket_memory(&read, file)).unwrap_or(0);
+        frontend.sample_memory(resident + sockets, limit);
+
+        let pressure = Pressure::of(resident + sockets, limit);
         if pressure == Pressure::Critical && env.clock.monotonic() >= next_warning {
             next_warning = env.clock.monotonic() + WARNING_INTERVAL;
             tracing::warn!(
                 resident,
+                sockets,
                 limit,
                 "low on memory: rejecting new streams and large bodies; raise --memory-limit"
             );

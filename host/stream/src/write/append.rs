@@ -45,6 +45,7 @@ impl Inner {
         append: Append,
         enforcement: Enforcement,
         close_reason: Option<CloseReason>,
+        placed: &(dyn Fn() + Sync),
     ) -> Result<Result<Appended, QuotaExceeded>, StreamError> {
         let deadline = self.deadline();
         let mut reorder_deadline = None;
@@ -86,6 +87,7 @@ impl Inner {
                 cluster_ms,
             ) {
                 Ok(Submitted::Logged { ticket, start, end }) => {
+                    placed();
                     fail_point!("stream.append.submitted");
                     let ticket = self.env.timeout_at(deadline, ticket).await;
                     self.restart_timer(stream);

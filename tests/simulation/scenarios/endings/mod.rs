@@ -8,6 +8,7 @@ mod reasons;
 mod renewal;
 mod settings;
 mod timer;
+mod uploads;
 
 pub use reasons::{close_in_every_way, expect_reasons};
 

@@ -15,6 +15,7 @@ pub fn collect(scrape: &mut Scrape, state: &AdminState) {
         durations.add(&[("operation", series.operation), ("handling", series.handling)], series.latency);
     }
     scrape.fields("headwater_fanout", frontend.fanout_counters().described());
+    scrape.fields("headwater_memory", frontend.capacity_counters().described());
     scrape.fields("headwater_auth", frontend.auth_counters().described());
     scrape.fields("headwater_subscriptions", state.subscriptions.counters().described());
     if let Some(streams) = state.streams.load_full() {

@@ -330,7 +330,10 @@ impl Reserved<'_> {
 
 pub(crate) fn json_response(status: StatusCode, body: &Value) -> Response<Body> {
     let mut response = response::empty(status);
-    *response.body_mut() = Body::Full(body.to_string().into());
+    let mut text = body.to_string();
+    // A slow client keeps the whole buffer.
+    text.shrink_to_fit();
+    *response.body_mut() = Body::Full(text.into());
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(header::CACHE_CONTROL, response::NO_STORE);

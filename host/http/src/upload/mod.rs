@@ -4,27 +4,36 @@
 //! wrong node. An unread body is drained up to a limit: closing immediately would reset the connection and
 //! could discard the response.
 
+mod keep_alive;
+mod receive;
+
+pub use keep_alive::KeepAlive;
+
 use crate::access::Credential;
 use crate::admission::AdmittedReader;
+use crate::batch::order::Turn;
 use crate::body::{Body, BoxError};
+use crate::capacity::{Charge, Ledger, PEER_WINDOW, Reservation, Use};
 use crate::error::Problem;
 use crate::memory::Pressure;
-use crate::overload::Limit;
 use crate::present::Present;
+use crate::request::Sender;
 use crate::shared::Shared;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::FutureExt;
-use headwater_env::{add, count};
+use headwater_env::{add, boxed};
 use headwater_node_auth::Denial;
-use headwater_node_protocol::limits::{MAX_BODY, PACE};
+use headwater_node_protocol::limits::{HTTP2_STREAM_WINDOW, MAX_BODY};
 use http::{StatusCode, Version, header, request};
-use http_body::{Body as _, Frame};
+use http_body::{Body as _, Frame, SizeHint};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::body::Incoming;
+use receive::{FIRST_RESERVATION, Received, Receiver, UNRESERVED, busy};
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::sync::OwnedSemaphorePermit;
 
 /// Why a request body could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -74,12 +83,20 @@ pub struct Upload {
     shared: Arc<Shared>,
     /// Whether the request is an entry of a client's batch.
     pub is_entry: bool,
+    /// Set if that batch has other entries for the same stream.
+    pub turn: Option<Box<Turn>>,
     /// The request's optional headers.
     pub present: Present,
     /// Set once the request is authorized, unless it needs no credential.
     pub credential: Option<Credential>,
     /// Set once a live read is admitted.
     pub reader: Option<Box<AdmittedReader>>,
+    /// What the sender may send while the body is not read. Zero over HTTP/1, where that stays in the socket.
+    window: usize,
+    /// The charge for the window, until the body is read.
+    unread: Option<Box<Charge>>,
+    /// Set once a response that is not small has found memory.
+    pub response_memory: Option<Reservation>,
 }
 
 /// Where a request body comes from.
@@ -89,7 +106,7 @@ pub enum Source {
     /// A batch of forwarded appends.
     Received(Bytes),
     /// A client's batch, which has reserved the memory and sets the deadline.
-    Entry { body: Bytes, deadline: Duration },
+    Entry { body: Bytes, deadline: Duration, turn: Option<Box<Turn>> },
 }
 
 enum State {
@@ -97,8 +114,8 @@ enum State {
     Wire(Incoming),
     /// Complete, but not counted yet.
     Received(Bytes),
-    /// Buffered, with its share of the memory budget unless its batch holds that.
-    Memory(Bytes, #[expect(dead_code, reason = "released on drop")] Option<OwnedSemaphorePermit>),
+    /// Buffered, with its share of the memory budget unless it is small or its batch holds that.
+    Memory(Bytes, #[expect(dead_code, reason = "released on drop")] Option<Reservation>),
     /// Passed on without a copy.
     Streamed,
     /// Drained or absent.
@@ -110,6 +127,7 @@ impl Upload {
         head: &request::Parts,
         present: Present,
         source: Source,
+        sender: Sender,
         shared: Arc<Shared>,
         deadline: Duration,
     ) -> Upload {
@@ -117,9 +135,14 @@ impl Upload {
             present.expect && head.headers.get(header::EXPECT).is_some_and(|expect| !expect.is_empty());
         let http2 = head.version == Version::HTTP_2;
         let is_entry = matches!(source, Source::Entry { .. });
-        let place = match source {
-            Source::Wire(incoming) => State::Wire(incoming),
-            Source::Received(body) | Source::Entry { body, .. } => State::Received(body),
+        let window = match &source {
+            Source::Wire(incoming) if http2 => window(incoming, sender),
+            _ => 0,
+        };
+        let (place, turn) = match source {
+            Source::Wire(incoming) => (State::Wire(incoming), None),
+            Source::Received(body) => (State::Received(body), None),
+            Source::Entry { body, turn, .. } => (State::Received(body), turn),
         };
         Upload {
             place,
@@ -128,10 +151,28 @@ impl Upload {
             deadline,
             shared,
             is_entry,
+            turn,
             present,
             credential: None,
             reader: None,
+            window,
+            unread: None,
+            response_memory: None,
         }
+    }
+
+    /// Charges for what may arrive while the request is routed. Returns false if there is no memory for it.
+    pub fn reserve_window(&mut self) -> bool {
+        if self.window == 0 {
+            return true;
+        }
+        self.unread = self.shared.capacity.ledger.try_charge(Use::UnreadBody, self.window).map(Box::new);
+        self.unread.is_some()
+    }
+
+    /// Gives up an HTTP/2 body at once, because draining it would keep the request in memory.
+    pub fn abandon(&mut self) {
+        self.held_back |= self.http2;
     }
 
     /// The request's monotonic deadline.
@@ -181,9 +222,21 @@ impl Upload {
     }
 
     /// Buffers the whole body. Later calls return the same bytes.
-    pub async fn read(&mut self) -> Result<Bytes, UploadError> {
+    pub fn read(&mut self) -> impl Future<Output = Result<Bytes, UploadError>> {
+        self.read_and_count(None)
+    }
+
+    /// Like [`Upload::read`], and renews the append's stream while the body keeps arriving.
+    pub fn read_append(
+        &mut self,
+        keep_alive: KeepAlive<'_>,
+    ) -> impl Future<Output = Result<Bytes, UploadError>> {
+        self.read_and_count(Some(keep_alive))
+    }
+
+    async fn read_and_count(&mut self, keep_alive: Option<KeepAlive<'_>>) -> Result<Bytes, UploadError> {
         let is_new = !matches!(self.place, State::Memory(..));
-        let bytes = self.buffer().await?;
+        let bytes = self.buffer(keep_alive).await?;
         if is_new {
             add(&self.shared.counters.uploaded_bytes, bytes.len() as u64);
         }
@@ -194,10 +247,10 @@ impl Upload {
     pub fn fits(&self, limit: usize) -> bool {
         match &self.place {
             State::Wire(incoming) => {
-                let mut limit = limit.min(self.shared.uploads.available_permits() / 2);
+                let mut limit = limit.min((self.shared.capacity.uploads.available() / 2).max(UNRESERVED));
                 limit = limit.min(self.shared.settings.memory.max_body());
                 if self.shared.has_pressure(Pressure::Critical) {
-                    limit = limit.min(SECOND_RESERVATION);
+                    limit = limit.min(FIRST_RESERVATION);
                 }
                 incoming.size_hint().upper().is_some_and(|length| length <= limit as u64)
             }
@@ -213,53 +266,86 @@ impl Upload {
     }
 
     /// Like [`Upload::read`], for a body that its owner will count.
-    pub fn buffer(&mut self) -> impl Future<Output = Result<Bytes, UploadError>> {
-        self.buffer_at_most(MAX_BODY)
+    pub fn buffer(
+        &mut self,
+        keep_alive: Option<KeepAlive<'_>>,
+    ) -> impl Future<Output = Result<Bytes, UploadError>> {
+        self.receive(MAX_BODY, keep_alive)
     }
 
     /// Like [`Upload::buffer`], with a lower limit.
-    pub async fn buffer_at_most(&mut self, limit: usize) -> Result<Bytes, UploadError> {
+    pub fn buffer_at_most(&mut self, limit: usize) -> impl Future<Output = Result<Bytes, UploadError>> {
+        self.receive(limit, None)
+    }
+
+    async fn receive(
+        &mut self,
+        limit: usize,
+        keep_alive: Option<KeepAlive<'_>>,
+    ) -> Result<Bytes, UploadError> {
         let limit = limit.min(self.shared.settings.memory.max_body());
         self.check_length(limit)?;
-        let (bytes, permit, waited) = match &mut self.place {
+        let receiver = Receiver {
+            shared: &self.shared,
+            credential: self.credential.as_ref(),
+            deadline: self.deadline,
+            window: self.window,
+            keep_alive,
+        };
+        let Received { bytes, reservation, waited } = match &mut self.place {
             State::Wire(incoming) => {
                 self.held_back = false;
-                let read =
-                    read_whole(incoming, limit, &self.shared, self.credential.as_ref(), self.deadline).await;
-                self.held_back = matches!(read, Err(UploadError::Stalled | UploadError::Broken(_)));
-                let (bytes, permit, waited) = read?;
-                (bytes, Some(permit), waited)
-            }
-            State::Received(bytes) if self.is_entry => {
-                charge(&self.shared, self.credential.as_ref(), bytes.len());
-                (std::mem::take(bytes), None, Duration::ZERO)
+                self.unread = None;
+                let read = receiver.read_whole(incoming, limit).await;
+                self.held_back = match read {
+                    Err(UploadError::Stalled | UploadError::Broken(_)) => true,
+                    // Its client may have stalled, and should learn of the refusal at once.
+                    Err(UploadError::Busy) => self.http2,
+                    _ => false,
+                };
+                read?
             }
             State::Received(bytes) => {
-                let permit = reserve(&self.shared, bytes.len(), bytes.len(), self.deadline).await?;
-                (std::mem::take(bytes), Some(permit), Duration::ZERO)
+                let mut reservation = None;
+                if self.is_entry {
+                    charge(&self.shared, self.credential.as_ref(), bytes.len());
+                } else if bytes.len() > UNRESERVED {
+                    reservation = Some(boxed(|| receiver.reserve(bytes.len(), bytes.len())).await?);
+                }
+                Received { bytes: std::mem::take(bytes), reservation, waited: Duration::ZERO }
             }
             State::Memory(bytes, _) => return Ok(bytes.clone()),
             State::Streamed => return Err(already_streamed()),
             State::Gone => return Ok(Bytes::new()),
         };
         self.deadline += waited;
-        self.place = State::Memory(bytes.clone(), permit);
+        self.place = State::Memory(bytes.clone(), reservation);
         self.check_credential(waited)?;
         Ok(bytes)
     }
 
-    /// Drops a buffered body, and reserves `bytes` for what was parsed from it, but no more than for the largest body.
-    pub async fn exchange(&mut self, bytes: usize) -> Result<OwnedSemaphorePermit, UploadError> {
-        let length = self.announced_length() as usize;
-        let bytes = bytes.min(self.shared.settings.memory.max_body());
+    /// Reserves `bytes` for what is parsed from a buffered body.
+    pub fn reserve_parsed(&self, bytes: usize) -> impl Future<Output = Result<Reservation, UploadError>> {
         // A small body may take from the reserve, but must not wait there for more than the reserve has.
-        let permit = self.shared.uploads.try_acquire(u32::try_from(bytes).unwrap_or(u32::MAX), length);
-        let permit = match permit {
-            Some(permit) => permit,
-            None => reserve(&self.shared, bytes, bytes, self.deadline).await?,
+        let reservation = self.shared.capacity.uploads.try_reserve(bytes, self.announced_length() as usize);
+        let receiver = Receiver {
+            shared: &self.shared,
+            credential: None,
+            deadline: self.deadline,
+            window: 0,
+            keep_alive: None,
         };
+        async move {
+            match reservation {
+                Some(reservation) => Ok(reservation),
+                None => receiver.reserve(bytes, bytes).await,
+            }
+        }
+    }
+
+    /// Drops a buffered body.
+    pub fn discard(&mut self) {
         self.place = State::Gone;
-        Ok(permit)
     }
 
     /// A slow upload must not outlive its credential.
@@ -275,6 +361,7 @@ impl Upload {
             return;
         }
         if let State::Wire(incoming) = std::mem::replace(&mut self.place, State::Gone) {
+            self.unread = None;
             drain(incoming, &self.shared, self.credential.as_ref()).await;
         }
     }
@@ -301,9 +388,15 @@ impl Upload {
             _ if self.is_empty() => return Ok(Body::Empty.boxed_unsync()),
             _ => {}
         }
+        let ledger = self.shared.capacity.ledger.clone();
+        let length = Some(self.announced_length() as usize).filter(|length| *length > 0);
+        let bytes = length.unwrap_or(usize::MAX).min(self.window + MAX_FORWARDING);
+        self.unread = None;
+        let unsent = Some(ledger.try_charge(Use::UnreadBody, bytes).ok_or_else(|| busy(&self.shared))?);
         let State::Wire(incoming) = std::mem::replace(&mut self.place, State::Streamed) else {
             return Err(already_streamed());
         };
+        let incoming = Forwarded { incoming, ledger, bytes, unsent };
         let (Some(credential), Some(auth)) = (&self.credential, self.shared.auth.clone()) else {
             return Ok(incoming.map_err(Into::into).boxed_unsync());
         };
@@ -313,6 +406,52 @@ impl Upload {
             frame
         };
         Ok(incoming.map_frame(charge).map_err(Into::into).boxed_unsync())
+    }
+}
+
+/// What an HTTP/2 sender may send of a body that is not read, beyond what its request's own memory covers.
+fn window(incoming: &Incoming, sender: Sender) -> usize {
+    let window = if sender == Sender::Peer { PEER_WINDOW } else { HTTP2_STREAM_WINDOW as usize };
+    match incoming.size_hint().upper() {
+        _ if incoming.is_end_stream() => 0,
+        Some(length) if length <= UNRESERVED as u64 => 0,
+        length => length.unwrap_or(u64::MAX).min(window as u64) as usize,
+    }
+}
+
+/// A body that is streamed to another node. It is charged for except while it waits for its client.
+struct Forwarded {
+    incoming: Incoming,
+    ledger: Arc<Ledger>,
+    /// What piles up if the other node does not read.
+    bytes: usize,
+    unsent: Option<Charge>,
+}
+
+impl http_body::Body for Forwarded {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+        let this = self.get_mut();
+        let polled = Pin::new(&mut this.incoming).poll_frame(context);
+        if polled.is_pending() {
+            this.unsent = None;
+        } else if this.unsent.is_none() {
+            this.unsent = Some(this.ledger.charge(Use::UnreadBody, this.bytes));
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.incoming.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.incoming.size_hint()
     }
 }
 
@@ -334,6 +473,8 @@ impl Drop for Upload {
     }
 }
 
+/// What a peer connection queues of a streamed body, with the chunk that waits for it.
+const MAX_FORWARDING: usize = 256 << 10;
 /// As long as curl waits for `100 Continue`.
 const CONTINUE_DELAY: Duration = Duration::from_secs(1);
 /// Size limit for draining an unread body.
@@ -362,161 +503,4 @@ async fn drain(mut incoming: Incoming, shared: &Shared, credential: Option<&Cred
         }
     };
     shared.env.timeout(DRAIN_TIMEOUT, all).await;
-}
-
-/// Returns the body, its memory permit and the time spent waiting for the client.
-async fn read_whole(
-    incoming: &mut Incoming,
-    limit: usize,
-    shared: &Shared,
-    credential: Option<&Credential>,
-    deadline: Duration,
-) -> Result<(Bytes, OwnedSemaphorePermit, Duration), UploadError> {
-    let hint = incoming.size_hint();
-    let declared = usize::try_from(hint.lower()).unwrap_or(usize::MAX);
-    let most =
-        hint.upper().and_then(|upper| usize::try_from(upper).ok()).map_or(limit, |upper| upper.min(limit));
-    // Reserve memory for received bytes only: announcing a large body costs a client nothing.
-    let mut claimed = most.min(INITIAL_RESERVATION);
-    let mut permit = reserve(shared, claimed, declared, deadline).await?;
-    let mut bytes = BytesMut::new();
-    let mut rate = RateCheck::default();
-    while let Some(frame) = rate.next_frame(incoming, shared).await? {
-        let Ok(data) = frame.into_data() else { continue };
-        charge(shared, credential, data.len());
-        let length = bytes.len() + data.len();
-        if length > limit {
-            return Err(UploadError::TooLarge { limit });
-        }
-        if length > SECOND_RESERVATION && shared.has_pressure(Pressure::Critical) {
-            shared.admission.refused_write.record(Limit::Memory, &shared.env);
-            return Err(busy(shared));
-        }
-        if length > claimed {
-            let begins = claimed <= INITIAL_RESERVATION;
-            let (rest, share) = (declared.saturating_sub(claimed), shared.settings.memory.uploads);
-            let more = match begins {
-                true => SECOND_RESERVATION - claimed,
-                // A buffer that grows is copied, so use spare memory for the whole body.
-                false if shared.uploads.available_permits() >= rest + share / 2 => rest.max(claimed),
-                false => claimed,
-            };
-            let more = more.max(length - claimed).min(most.max(length) - claimed);
-            claimed += more;
-            if begins {
-                // Waiters hold almost no memory, so they cannot deadlock. The first permit may be from the
-                // reserve for small bodies, so it is replaced.
-                permit = reserve(shared, claimed, most, deadline).await?;
-            } else {
-                permit.merge(grow(shared, more)?);
-            }
-        }
-        if length > bytes.capacity() {
-            bytes.reserve(claimed - bytes.len());
-        }
-        // Copied, so that a few bytes do not keep a whole receive buffer alive.
-        bytes.extend_from_slice(&data);
-        if incoming.is_end_stream() {
-            break;
-        }
-    }
-    Ok((fitted(bytes), permit, rate.waited))
-}
-
-/// The bytes in a buffer of about their size: they may stay in memory long after the request.
-fn fitted(bytes: BytesMut) -> Bytes {
-    match bytes.len() < bytes.capacity() / 2 {
-        true => Bytes::copy_from_slice(&bytes),
-        false => bytes.freeze(),
-    }
-}
-
-/// Enforces the minimum upload rate.
-#[derive(Default)]
-struct RateCheck {
-    /// Monotonic end of the current window.
-    deadline: Duration,
-    bytes: usize,
-    /// Total time spent waiting for frames.
-    waited: Duration,
-}
-
-impl RateCheck {
-    async fn next_frame(
-        &mut self,
-        incoming: &mut Incoming,
-        shared: &Shared,
-    ) -> Result<Option<Frame<Bytes>>, UploadError> {
-        // Most bodies come with their head: no timer for those.
-        let mut frame = incoming.frame().now_or_never();
-        while frame.is_none() {
-            let (now, timeouts) = (shared.env.clock.monotonic(), shared.settings.client_timeout);
-            if now >= self.deadline {
-                if !self.deadline.is_zero() && self.bytes < PACE {
-                    return Err(UploadError::Stalled);
-                }
-                (self.deadline, self.bytes) = (now + timeouts, 0);
-            }
-            frame = shared.env.timeout(self.deadline - now.min(self.deadline), incoming.frame()).await;
-            self.waited += shared.env.clock.monotonic().saturating_sub(now);
-        }
-        let frame = frame.flatten().transpose();
-        let frame = frame.map_err(|error| UploadError::Broken(error.to_string().into()))?;
-        self.bytes += frame.as_ref().and_then(Frame::data_ref).map_or(0, Bytes::len);
-        Ok(frame)
-    }
-}
-
-/// Memory reserved before the body arrives.
-const INITIAL_RESERVATION: usize = 4 << 10;
-/// The second reservation. Each later one at least doubles the total.
-const SECOND_RESERVATION: usize = 64 << 10;
-/// How long a request waits for upload memory before it gets 503.
-const RESERVE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Reserves `bytes` for a body of `length`.
-async fn reserve(
-    shared: &Shared,
-    bytes: usize,
-    length: usize,
-    deadline: Duration,
-) -> Result<OwnedSemaphorePermit, UploadError> {
-    let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-    if let Some(permit) = shared.uploads.try_acquire(permits, length) {
-        return Ok(permit);
-    }
-    let wait = Box::pin(shared.uploads.acquire(permits, length));
-    let left = deadline.saturating_sub(shared.env.clock.monotonic());
-    match shared.env.timeout(left.min(RESERVE_TIMEOUT), wait).await {
-        Some(Ok(permit)) => Ok(permit),
-        _ => Err(busy(shared)),
-    }
-}
-
-/// Extends the reservation of a large body without waiting, because permit holders that wait could deadlock.
-fn grow(shared: &Shared, bytes: usize) -> Result<OwnedSemaphorePermit, UploadError> {
-    let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-    shared.uploads.try_acquire(permits, usize::MAX).ok_or_else(|| busy(shared))
-}
-
-fn busy(shared: &Shared) -> UploadError {
-    count(&shared.counters.refused_uploads);
-    UploadError::Busy
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_small_body_keeps_no_large_buffer() {
-        for (length, room) in [(0, 4096), (50, 4096), (2000, 4096), (3000, 4096), (5000, 5000)] {
-            let mut bytes = BytesMut::with_capacity(room);
-            bytes.resize(length, b'x');
-            let kept = fitted(bytes);
-            assert_eq!(kept, vec![b'x'; length]);
-            let room = kept.try_into_mut().map_or(0, |bytes| bytes.capacity());
-            assert!(room <= 2 * length, "{room} for {length}");
-        }
-    }
 }

@@ -1,0 +1,96 @@
+//! Keeps the memory that clients cause within the node's limit. See "Memory" in `docs/design/requests.md`.
+//!
+//! - `ledger`: counts connections and requests, which may use any memory that is free
+//! - `request`: admits a request
+//! - `share`: a fixed share for bodies, which slow clients cannot keep while others need it
+//! - `slow`: the clients that hold memory while the node waits for them
+//! - `response`: reserves a response's memory until its last byte is written
+//! - `events`: bounds the frames that an SSE response has queued
+//! - `outbox`: finds out when a connection has written a frame
+
+mod events;
+mod ledger;
+mod outbox;
+mod request;
+mod response;
+mod share;
+mod slow;
+
+pub use events::{EventQueue, SMALL_PIECE, SMALLEST_PIECE};
+pub use ledger::{Charge, Ledger, Use};
+pub use request::{ALLOWANCE, RequestCharge};
+pub use response::{Abort, Origin, PEER_WINDOW, ResponseMemory, hold_until_written};
+pub use share::{Parked, Reservation, Share};
+pub use slow::{SlowClients, Watch};
+
+use crate::memory::{MemoryOptions, Pressure};
+use crate::shared::Shared;
+use headwater_env::{Env, add};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+/// When memory is critical, a connection that has taken nothing for this long may be closed.
+const CRITICAL_WRITE_TIMEOUT: Duration = Duration::from_millis(250);
+
+headwater_env::counters! {
+    /// Counters of what a node does to stay within its memory limit.
+    CapacityCounters, CapacityCounterSnapshot {
+        /// Requests refused because there was no memory for their headers or their response.
+        refused_requests,
+        /// Times that a slow client had to give up its memory. Its upload, response or connection ends, but an SSE reader only loses its read-ahead.
+        reclaimed,
+        /// Server-sent events that were made smaller because there was no memory for their data.
+        shortened_events,
+    }
+}
+
+/// The memory that a frontend may spend on its clients.
+pub struct Capacity {
+    pub ledger: Arc<Ledger>,
+    /// Request bodies.
+    pub uploads: Share,
+    /// Responses, and the reads behind them. `None` without a limit.
+    pub responses: Option<Share>,
+    /// The frames of SSE responses.
+    events: Arc<Semaphore>,
+    events_size: usize,
+    /// The connections whose clients are not reading.
+    pub blocked: Arc<SlowClients>,
+    pub counters: CapacityCounters,
+}
+
+impl Capacity {
+    pub fn new(env: &Env, options: MemoryOptions) -> Capacity {
+        let share = options.connections.map(|share| share.min(Semaphore::MAX_PERMITS as u64) as usize);
+        let events_size = share.unwrap_or(Semaphore::MAX_PERMITS) / 2;
+        Capacity {
+            ledger: Arc::new(Ledger::new(share)),
+            uploads: Share::new(env, options.uploads),
+            responses: share.map(|share| Share::new(env, share)),
+            events: Arc::new(Semaphore::new(events_size)),
+            events_size,
+            blocked: SlowClients::new(env),
+            counters: CapacityCounters::default(),
+        }
+    }
+}
+
+impl Shared {
+    /// Takes a sample of the memory in use, and reclaims memory from slow clients if others need it.
+    pub fn sample_memory(&self, used: u64, limit: u64) {
+        let capacity = &self.capacity;
+        let clients = self.other_connections() + self.counters.live_readers.load(Relaxed);
+        capacity.ledger.sample(used, limit, clients * ALLOWANCE as u64);
+
+        let mut reclaimed = capacity.uploads.reclaim();
+        reclaimed += capacity.responses.as_ref().map_or(0, Share::reclaim);
+
+        let excess = used.saturating_sub(Pressure::Critical.threshold(limit));
+        if excess > 0 {
+            reclaimed += capacity.blocked.evict(CRITICAL_WRITE_TIMEOUT, |_| excess as usize);
+        }
+        add(&capacity.counters.reclaimed, reclaimed);
+    }
+}

@@ -1,0 +1,265 @@
+//! Accounts for the memory that hyper holds for a connection before any request is visible. Used with a memory limit.
+//!
+//! It also knows whether the client is reading, and can abort the connection if it is not.
+
+use super::framing::Guarded;
+use super::header_block::HeaderBlocks;
+use super::rejection;
+use crate::capacity::{ALLOWANCE, Charge, Use, Watch};
+use crate::memory::Pressure;
+use crate::overload::ClientConnection;
+use crate::shared::Shared;
+use futures_util::task::AtomicWaker;
+use headwater_env::{Clock, Env};
+use parking_lot::Mutex;
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// The approximate memory of a connection before its first input, and with the buffers of each protocol.
+const SILENT_BYTES: usize = 8 << 10;
+const HTTP1_BYTES: usize = 16 << 10;
+const HTTP2_BYTES: usize = 48 << 10;
+/// What a decoded header block can take, however short it is on the wire.
+const HEADER_BLOCK_BYTES: usize = 512 << 10;
+/// What the kernel and TLS typically hold for a client that does not read.
+const BLOCKED_BYTES: usize = 64 << 10;
+/// HTTP/2 input after which other tasks get a turn. It can hold thousands of requests.
+const INPUT_PER_TURN: usize = 32 << 10;
+
+/// Whether a client is reading, and the means to close its connection if it is not.
+pub struct SocketState {
+    clock: Arc<dyn Clock>,
+    /// Since when a write has been pending, monotonic.
+    blocked_since: Mutex<Option<Duration>>,
+    is_aborted: AtomicBool,
+    writer: AtomicWaker,
+}
+
+impl SocketState {
+    pub fn new(env: &Env) -> SocketState {
+        SocketState {
+            clock: env.clock.clone(),
+            blocked_since: Mutex::new(None),
+            is_aborted: AtomicBool::new(false),
+            writer: AtomicWaker::new(),
+        }
+    }
+
+    pub fn is_blocked_for(&self, time: Duration) -> bool {
+        self.blocked_since.lock().is_some_and(|since| since + time <= self.clock.monotonic())
+    }
+
+    /// Fails the pending write, or else the next one that has to wait.
+    pub fn abort(&self) {
+        self.is_aborted.store(true, SeqCst);
+        self.writer.wake();
+    }
+}
+
+/// A client's connection, with the charges for its buffers.
+pub struct Metered {
+    inner: Guarded,
+    shared: Arc<Shared>,
+    client: Arc<ClientConnection>,
+    buffers: Charge,
+    /// HTTP/1 keeps the buffer of its longest head. HTTP/2 frees a header block when it ends.
+    head: Option<Charge>,
+    /// The bytes received, until they turn out to be HTTP/2.
+    received: usize,
+    http2: Option<Http2>,
+    /// Set while a write is pending.
+    blocked: Option<Watch>,
+    /// Whether hyper has given up the connection, whose further input is only discarded.
+    is_refused: bool,
+}
+
+struct Http2 {
+    blocks: HeaderBlocks,
+    /// The input since this task last yielded.
+    input_in_turn: usize,
+    /// Whether a read waits for the pending write.
+    is_paused: bool,
+}
+
+impl Metered {
+    pub fn new(inner: Guarded, shared: Arc<Shared>, client: Arc<ClientConnection>) -> Metered {
+        let buffers = shared.capacity.ledger.charge(Use::Connection, SILENT_BYTES);
+        Metered {
+            inner,
+            shared,
+            client,
+            buffers,
+            head: None,
+            received: 0,
+            http2: None,
+            blocked: None,
+            is_refused: false,
+        }
+    }
+
+    /// h2 decodes whatever it can read, and queues responses without limit, so its input must wait for both.
+    fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let Some(http2) = &mut self.http2 else { return Poll::Ready(()) };
+        let ledger = &self.shared.capacity.ledger;
+        if self.blocked.is_some() && ledger.pressure() >= Pressure::High {
+            http2.is_paused = true;
+            return Poll::Pending;
+        }
+
+        if http2.input_in_turn >= INPUT_PER_TURN || ledger.has_backlog() {
+            http2.input_in_turn = 0;
+            // Unlike a plain wake, this lets the other tasks run first.
+            return pin!(tokio::task::yield_now()).poll(context);
+        }
+        Poll::Ready(())
+    }
+
+    /// Charges for new input. Returns false if there is no memory for it.
+    fn charge(&mut self, input: &[u8]) -> bool {
+        if self.http2.is_none() && self.inner.is_http2() {
+            let blocks = HeaderBlocks::after(self.received);
+            self.http2 = Some(Http2 { blocks, input_in_turn: 0, is_paused: false });
+        }
+        self.received = self.received.saturating_add(input.len());
+
+        let buffers = if self.http2.is_some() { HTTP2_BYTES } else { HTTP1_BYTES };
+        if self.buffers.bytes() < buffers {
+            self.buffers.raise(buffers);
+            if !self.shared.has_memory_for_buffers() {
+                return false;
+            }
+        }
+
+        let Some(http2) = &mut self.http2 else { return self.charge_http1_head() };
+        http2.input_in_turn += input.len();
+        http2.blocks.follow(input);
+        if !http2.blocks.is_open() {
+            self.head = None;
+        } else if self.head.is_none() {
+            self.head = self.shared.capacity.ledger.try_charge(Use::PartialHead, HEADER_BLOCK_BYTES);
+            return self.head.is_some();
+        }
+        true
+    }
+
+    fn charge_http1_head(&mut self) -> bool {
+        let excess = self.inner.longest_head().saturating_sub(ALLOWANCE);
+        if excess <= self.head.as_ref().map_or(0, Charge::bytes) {
+            return true;
+        }
+        let ledger = &self.shared.capacity.ledger;
+        self.head.get_or_insert_with(|| ledger.charge(Use::LargeHead, 0)).raise(excess);
+        ledger.is_affordable(Use::LargeHead)
+    }
+
+    /// Returns the error that closes the connection. An HTTP/1 client that is waiting for a response gets a 503 first.
+    fn refuse(&mut self, context: &mut Context<'_>) -> io::Error {
+        self.is_refused = true;
+        self.head = None;
+
+        let problem = self.shared.refuse_request();
+        if self.http2.is_none() && self.blocked.is_none() {
+            let response = rejection::before_head(problem);
+            let _ = Pin::new(&mut self.inner).poll_write(context, &response);
+        }
+        io::Error::new(io::ErrorKind::OutOfMemory, "no memory for the request's headers")
+    }
+
+    /// Records the outcome of a write.
+    fn wrote<T>(&mut self, polled: Poll<io::Result<T>>, context: &mut Context<'_>) -> Poll<io::Result<T>> {
+        if polled.is_ready() {
+            self.unblock(context);
+            return polled;
+        }
+
+        let socket = &self.client.socket;
+        socket.writer.register(context.waker());
+        if socket.is_aborted.load(SeqCst) {
+            let cause = "the client is not reading, and the node is low on memory";
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, cause)));
+        }
+
+        if self.blocked.is_none() {
+            *socket.blocked_since.lock() = Some(socket.clock.monotonic());
+            let client = self.client.clone();
+            self.blocked =
+                Some(self.shared.capacity.blocked.watch(BLOCKED_BYTES, move || client.socket.abort()));
+        }
+        Poll::Pending
+    }
+
+    fn unblock(&mut self, context: &mut Context<'_>) {
+        if self.blocked.take().is_none() {
+            return;
+        }
+        *self.client.socket.blocked_since.lock() = None;
+        if self.http2.as_mut().is_some_and(|http2| std::mem::take(&mut http2.is_paused)) {
+            context.waker().wake_by_ref();
+        }
+    }
+}
+
+impl AsyncRead for Metered {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        ready!(self.poll_turn(context));
+
+        let before = buffer.filled().len();
+        if Pin::new(&mut self.inner).poll_read(context, buffer)?.is_pending() {
+            if let Some(http2) = &mut self.http2 {
+                http2.input_in_turn = 0;
+            }
+            return Poll::Pending;
+        }
+
+        let input = &buffer.filled()[before..];
+        if input.is_empty() || self.is_refused || self.charge(input) {
+            return Poll::Ready(Ok(()));
+        }
+        buffer.set_filled(before);
+        Poll::Ready(Err(self.refuse(context)))
+    }
+}
+
+impl AsyncWrite for Metered {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let polled = Pin::new(&mut self.inner).poll_write(context, bytes);
+        self.wrote(polled, context)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let polled = Pin::new(&mut self.inner).poll_write_vectored(context, slices);
+        self.wrote(polled, context)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.inner.is_write_vectored()
+    }
+
+    /// TLS accepts a write into its buffer, and then waits here.
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let polled = Pin::new(&mut self.inner).poll_flush(context);
+        self.wrote(polled, context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_shutdown(context)
+    }
+}
