@@ -12,11 +12,11 @@ use reader::Reader;
 
 const TUTORIAL: &str = include_str!("../../docs/guide/tutorial.md");
 const HTTP: &str = include_str!("../../docs/guide/http.md");
+const FIRST_POLICY: &str = include_str!("../../docs/guide/first-policy.md");
 const THREE_NODES: &str = include_str!("../../docs/guide/three-nodes.md");
 const CHOOSING_A_STORE: &str = include_str!("../../docs/guide/choosing-a-store.md");
 const FAILURES: &str = include_str!("../../docs/guide/failures.md");
 const BACKUP: &str = include_str!("../../docs/guide/backup.md");
-const FIRST_POLICY: &str = include_str!("../../docs/guide/first-policy.md");
 
 fn replace(page: &str, text: &str, replacement: &str) -> Result<String> {
     ensure!(page.contains(text), "the page lacks {text:?}");
@@ -77,6 +77,17 @@ fn the_http_requests_work() {
 
 #[test]
 #[ignore = "long"]
+fn the_first_rules_are_deployed() {
+    run(async {
+        let (page, _) = split(FIRST_POLICY, "## Write your own")?;
+        let mut reader = Reader::new().await?;
+        reader.keep_running("headwater dev").await?;
+        reader.follow(&mask(page, &["0ca9236d415e", "3 requests", "index 29"])?).await
+    });
+}
+
+#[test]
+#[ignore = "long"]
 fn the_cluster_pages_work_with_postgresql() {
     run(async {
         // This server already has the user and the database.
@@ -123,15 +134,4 @@ async fn follow_failures_and_backup(reader: &mut Reader) -> Result<()> {
     reader.enter("headwater doctor", "").await?;
 
     reader.follow(restore).await
-}
-
-#[test]
-#[ignore = "long"]
-fn the_first_rules_are_deployed() {
-    run(async {
-        let (page, _) = split(FIRST_POLICY, "## Write your own")?;
-        let mut reader = Reader::new().await?;
-        reader.keep_running("headwater dev").await?;
-        reader.follow(&mask(page, &["0ca9236d415e", "3 requests", "index 29"])?).await
-    });
 }
