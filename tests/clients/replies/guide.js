@@ -1,4 +1,5 @@
 // Follows docs/guide/replies.md in an empty directory: saves its programs, runs its commands, and uses its pages.
+// It then does the same for the chat of docs/ai-sdk.md, which uses the same server.
 import assert from "node:assert/strict"
 import { execFile } from "node:child_process"
 import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs"
@@ -9,10 +10,10 @@ import { checkNextChat } from "./next.js"
 import { EXAMPLE, grows, inChromium, press, send, shows } from "./pages.js"
 import { appPort, binary, directory, firstLine, kill, serverPort, start } from "./servers.js"
 
+const withTestPorts = (page) => page.replace(/\b(4437|3000)\b/g, (port) => (port === "4437" ? serverPort : appPort))
 const original = readFileSync(inRepository("docs/guide/replies.md"), "utf8")
-const adapted = original
-  .replace(/\b(4437|3000)\b/g, (port) => (port === "4437" ? serverPort : appPort))
-  .replace("headwater serve", "headwater serve --exit-with-stdin")
+const adapted = withTestPorts(original).replace("headwater serve", "headwater serve --exit-with-stdin")
+const aiSdkPage = withTestPorts(readFileSync(inRepository("docs/ai-sdk.md"), "utf8"))
 const SERVER = `http://127.0.0.1:${serverPort}`
 const APP = `http://127.0.0.1:${appPort}/`
 
@@ -122,5 +123,5 @@ await inChromium(async (open) => {
   })
 
   await kill(backend)
-  for (const version of [6, 7]) await checkNextChat(version, block, open)
+  for (const version of [6, 7]) await checkNextChat(version, (text) => block(text, aiSdkPage), open)
 })

@@ -1,4 +1,4 @@
-// The guide's chat for the AI SDK. A small server and a sidebar stand in for Next.js, and a mock for the model.
+// The chat of docs/ai-sdk.md. A small server and a sidebar stand in for Next.js, and a mock for the model.
 import assert from "node:assert/strict"
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs"
 import { dirname, join } from "node:path"
