@@ -17,6 +17,7 @@ const THREE_NODES: &str = include_str!("../../docs/guide/three-nodes.md");
 const CHOOSING_A_STORE: &str = include_str!("../../docs/guide/choosing-a-store.md");
 const FAILURES: &str = include_str!("../../docs/guide/failures.md");
 const BACKUP: &str = include_str!("../../docs/guide/backup.md");
+const RECOVERY: &str = include_str!("../../docs/recovery.md");
 
 fn replace(page: &str, text: &str, replacement: &str) -> Result<String> {
     ensure!(page.contains(text), "the page lacks {text:?}");
@@ -123,9 +124,12 @@ async fn follow_failures_and_backup(reader: &mut Reader) -> Result<()> {
     reader.follow(&allow_needless_transfers(&page)?).await?;
 
     let page = mask(BACKUP, &["4 streams: copied 4 objects (850 B)", "7c269e88"])?;
-    let (back_up, rest) = split(&page, "## Get a deleted stream back")?;
-    let (get_back, restore) = split(rest, "## Restore from the store")?;
+    let (back_up, restore) = split(&page, "## Restore from the store")?;
     reader.follow(back_up).await?;
+
+    // This section of the reference continues from the guide's backup.
+    let (_, rest) = split(RECOVERY, "## Get a deleted stream back")?;
+    let (get_back, _) = split(rest, "\n## ")?;
 
     // The temporary node must change neither the backup nor a WAL store that an operator's shell names.
     reader.enter("cp -R backup before; export HEADWATER_WAL_STORE=$PWD/live-wal", "").await?;
