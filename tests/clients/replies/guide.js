@@ -74,10 +74,9 @@ const streams = new Headwater(options)
 const CLIENT = `import { Headwater } from "headwater-client"\nconst streams = new Headwater(${JSON.stringify(options)})\n`
 await check("the servers start", () => Promise.all([ready(), firstLine(backend)]))
 
-await check("the lines of the README", async () => {
-  for (const readme of ["README.md", "host/client/typescript/README.md"]) {
-    assert.equal(block('"Hello"', readFileSync(inRepository(readme), "utf8")), block('"Hello"', original))
-  }
+await check("the lines of the client's README", async () => {
+  const readme = readFileSync(inRepository("host/client/typescript/README.md"), "utf8")
+  assert.equal(block('"Hello"', readme), block('"Hello"', original))
   const code = block('"Hello"').replace(`{ url: "${SERVER}" }`, JSON.stringify(options))
   assert.equal(await run(code), "Hello\n, \nworld\n{ reason: 'completed' }\n")
 })

@@ -45,20 +45,22 @@ fn the_policy_of_the_readme_is_tested_and_swapped_in() {
         let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
         let root = Workspace::default().root().to_owned();
         let page = std::fs::read_to_string(root.join("README.md"))?;
-        let (_, section) = page.split_once("## Write a policy").context("the section is missing")?;
+        let (_, section) = page.split_once("### 2. Test a policy").context("the section is missing")?;
         let blocks = section.split("```").skip(1).step_by(2).filter_map(|block| block.split_once('\n'));
-        let [("sh", create), ("rust", policy), ("toml", test), ("sh", swap)] = Vec::from_iter(blocks)[..]
+        let [("sh", create), ("rust", policy), ("toml", scenario), ("sh", test), ("sh", swap)] =
+            Vec::from_iter(blocks)[..]
         else {
             anyhow::bail!("the section has other code blocks");
         };
         let create = create.lines().last().context("no command")?;
         let lock = root.join("Cargo.lock");
         let files = format!(
-            "cp {lock:?} .\ncat >src/lib.rs <<'END'\n{policy}END\ncat >scenarios/basic.toml <<'END'\n{test}END"
+            "cp {lock:?} .\ncat >src/lib.rs <<'END'\n{policy}END\ncat >scenarios/basic.toml <<'END'\n{scenario}END"
         );
-        let printed = run_script(&cluster, &["set -ex", create, &files, swap].join("\n")).await?;
-        ensure!(printed.contains("basic.toml: 2 of 2 cases"), "{printed}");
+        let printed = run_script(&cluster, &["set -ex", create, &files, test, swap].join("\n")).await?;
+        ensure!(printed.contains("basic.toml: 3 of 3 cases"), "{printed}");
         ensure!(printed.contains("node 3, by tiers"), "{printed}");
+        ensure!(printed.contains("the emptiest node of its tier"), "{printed}");
         Ok(())
     });
 }
