@@ -167,7 +167,8 @@ pub fn main() -> ExitCode {
         // Each worker's heap keeps the buffers that it has freed, so memory would grow with the number of cores.
         runtime.worker_threads(1);
     }
-    let runtime = match runtime.thread_keep_alive(memory::THREAD_KEEP_ALIVE).enable_all().build() {
+    runtime.thread_keep_alive(memory::THREAD_KEEP_ALIVE).on_thread_park(memory::release_thread_heap);
+    let runtime = match runtime.enable_all().build() {
         Ok(runtime) => runtime,
         Err(e) => {
             note!("headwater: cannot start the async runtime: {e}");

@@ -13,11 +13,14 @@ const INTERVAL_WITH_LIMIT: Duration = Duration::from_millis(100);
 /// turn, so with a long time even a few jobs a second would keep all threads of a burst alive.
 pub const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(250);
 
-/// Advances while memory is scarce.
+/// While a node uses over a quarter of its limit, its threads release their free pages this often.
+const RELEASE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Advances whenever all threads should release their free pages.
 static ROUND: AtomicU64 = AtomicU64::new(0);
 
 /// Releases the free pages of this thread's heap, once in each round.
-fn release_thread_heap() {
+pub fn release_thread_heap() {
     thread_local!(static RELEASED: Cell<u64> = const { Cell::new(0) });
     let round = ROUND.load(Relaxed);
     if RELEASED.replace(round) != round {
@@ -36,9 +39,18 @@ pub fn manage(env: &Env, limit: Option<u64>) {
 }
 
 async fn release_free_pages(env: Env, limit: Option<u64>) {
+    let mut next_round = Duration::ZERO;
     loop {
-        let is_scarce = limit.is_some_and(|limit| used_memory(&env) > limit / 8 * 5);
-        ROUND.fetch_add(is_scarce.into(), Relaxed);
+        let used = limit.map_or(0, |_| used_memory(&env));
+        let is_scarce = limit.is_some_and(|limit| used > limit / 8 * 5);
+
+        // After an overload, the workers would otherwise keep the pages that other threads have freed.
+        let now = env.clock.monotonic();
+        if is_scarce || (limit.is_some_and(|limit| used > limit / 4) && now >= next_round) {
+            next_round = now + RELEASE_INTERVAL;
+            ROUND.fetch_add(1, Relaxed);
+        }
+
         // The allocator keeps free pages for a few seconds to avoid page faults, and indefinitely while idle.
         env.blocking(move || mimalloc::collect(is_scarce)).await;
         env.clock.sleep(if limit.is_some() { INTERVAL_WITH_LIMIT } else { INTERVAL }).await;

@@ -48,12 +48,8 @@ impl Shared {
 
     /// Whether there is memory for another connection or live reader, given that there are `count`.
     pub fn has_memory_for(&self, count: u64) -> bool {
-        self.is_within_share(count) || !self.has_pressure(Pressure::High)
-    }
-
-    /// Whether the share for connections has room for another client, given that there are `count`.
-    fn is_within_share(&self, count: u64) -> bool {
-        self.settings.memory.connections.is_none_or(|share| count < share / CLIENT_BYTES)
+        !self.has_pressure(Pressure::High)
+            || self.settings.memory.connections.is_none_or(|share| count < share / CLIENT_BYTES)
     }
 
     /// Rejects a new stream if memory is short, because no queue bounds the memory of streams.
@@ -77,8 +73,7 @@ impl Shared {
 
     /// Whether there is memory for the buffers of a connection that was accepted earlier, and has been silent.
     pub fn has_memory_for_buffers(&self) -> bool {
-        self.is_within_share(self.other_connections().saturating_sub(1))
-            || !self.has_pressure(Pressure::Critical)
+        self.has_memory_for(self.other_connections().saturating_sub(1))
     }
 
     /// The connections that have carried no live read.

@@ -151,10 +151,11 @@ impl Frontend {
         &self.shared.process
     }
 
-    /// Reports that `used` of `limit` bytes are in use. Call it often, because it also reclaims memory from slow clients.
+    /// Reports that `used` of `limit` bytes are in use, besides the resident pages of the `executable`. Call it often,
+    /// because it also reclaims memory from slow clients.
     #[doc(hidden)]
-    pub fn sample_memory(&self, used: u64, limit: u64) {
-        self.shared.sample_memory(used, limit);
+    pub fn sample_memory(&self, used: u64, executable: u64, limit: u64) {
+        self.shared.sample_memory(used, executable, limit);
     }
 
     /// The counters of what the node does to stay within its memory limit.
@@ -420,35 +421,42 @@ impl Frontend {
             Gate { auth, sender, head }.stream(path, upload).await?;
         }
         let name = name.as_deref().ok_or_else(Problem::ambiguous_path)?;
-        let request = parse_head(head, upload.present)?;
+        // In a block, or this future would have room for the request twice.
+        let mut router = {
+            let request = parse_head(head, upload.present)?;
+            let resends = Resends::new(request.is_repeatable(head, upload.present));
+            let shared = &self.shared;
+            Router {
+                shared,
+                input,
+                head,
+                id,
+                upload,
+                observation,
+                request,
+                placed_by: None,
+                revives: false,
+                resends,
+            }
+        };
         if name != head.uri.path() {
             name::check(name)?;
         }
+
         let mut ended = None;
-        if let (Some(auth), Some(Credential { grant, .. })) = (&self.shared.auth, &upload.credential) {
+        if let (Some(auth), Some(Credential { grant, .. })) = (&self.shared.auth, &router.upload.credential) {
             // A public source is no exception, because a fork keeps its source's data and name in use.
-            if let Some(fork) = &request.fork {
+            if let Some(fork) = &router.request.fork {
                 grant.require(Permission::Read, &canonical_name(&fork.source))?;
             }
-            ended = (request.operation == Operation::Tail).then(|| auth.clone().ended(grant.clone()));
+            ended = (router.request.operation == Operation::Tail).then(|| auth.clone().ended(grant.clone()));
         }
-        observation.set_kind(RequestKind::of(&request));
-        if let Some(header) = request.closing_header() {
-            boxed(|| self.shared.require_version(V20, header, upload.deadline())).await?;
+        router.observation.set_kind(RequestKind::of(&router.request));
+        if let Some(header) = router.request.closing_header() {
+            let deadline = router.upload.deadline();
+            boxed(|| self.shared.require_version(V20, header, deadline)).await?;
         }
-        let (shared, resends) = (&self.shared, Resends::new(request.is_repeatable(head, upload.present)));
-        let mut router = Router {
-            shared,
-            input,
-            head,
-            id,
-            upload,
-            observation,
-            request,
-            placed_by: None,
-            revives: false,
-            resends,
-        };
+
         let mut result = match ended {
             None => router.run().await,
             Some(ended) => {

@@ -57,11 +57,11 @@ impl Ledger {
         }
     }
 
-    /// Records that `used` of `limit` bytes are in use, and that admitted clients may take `allowances` more.
-    pub fn sample(&self, used: u64, limit: u64, allowances: u64) {
+    /// Records that `used` of `limit` bytes are in use, and that `set_aside` more are not for new clients.
+    pub fn sample(&self, used: u64, limit: u64, set_aside: u64) {
         let allocated = self.allocated();
         let room = |pressure: Pressure| signed(pressure.threshold(limit)) - signed(used);
-        self.high.store(allocated + room(Pressure::High) - signed(allowances), Relaxed);
+        self.high.store(allocated + room(Pressure::High) - signed(set_aside), Relaxed);
         self.critical.store(allocated + room(Pressure::Critical), Relaxed);
     }
 
@@ -102,8 +102,7 @@ impl Ledger {
         let Some(share) = self.share else { return true };
         // Clients decide how long heads stay, so those must leave the rest of the free memory to others.
         let most = match purpose {
-            Use::LargeHead => share.saturating_mul(2),
-            Use::PartialHead => share,
+            Use::LargeHead | Use::PartialHead => share,
             Use::Connection | Use::Request | Use::UnreadBody => usize::MAX,
         };
         let charged = self.charged(purpose);
@@ -183,7 +182,7 @@ mod tests {
     #[test]
     fn large_heads_have_a_minimum_and_a_maximum() {
         let ledger = ledger();
-        for (used, most) in [(0, 200), (LIMIT, 25)] {
+        for (used, most) in [(0, 100), (LIMIT, 25)] {
             ledger.sample(used, LIMIT, 0);
             assert!(ledger.try_charge(Use::LargeHead, most).is_some());
             assert!(ledger.try_charge(Use::LargeHead, most + 1).is_none());

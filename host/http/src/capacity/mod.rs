@@ -79,10 +79,12 @@ impl Capacity {
 
 impl Shared {
     /// Takes a sample of the memory in use, and reclaims memory from slow clients if others need it.
-    pub fn sample_memory(&self, used: u64, limit: u64) {
+    pub fn sample_memory(&self, used: u64, executable: u64, limit: u64) {
         let capacity = &self.capacity;
         let clients = self.other_connections() + self.counters.live_readers.load(Relaxed);
-        capacity.ledger.sample(used, limit, clients * ALLOWANCE as u64);
+        // The kernel could drop the executable's pages, but clients must not make it read them again and again.
+        let set_aside = clients * ALLOWANCE as u64 + executable.min(limit / 6);
+        capacity.ledger.sample(used, limit, set_aside);
 
         let mut reclaimed = capacity.uploads.reclaim();
         reclaimed += capacity.responses.as_ref().map_or(0, Share::reclaim);

@@ -23,7 +23,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The approximate memory of a connection before its first input, and with the buffers of each protocol.
 const SILENT_BYTES: usize = 8 << 10;
-const HTTP1_BYTES: usize = 16 << 10;
+const HTTP1_BYTES: usize = 24 << 10;
 const HTTP2_BYTES: usize = 48 << 10;
 /// What a decoded header block can take, however short it is on the wire.
 const HEADER_BLOCK_BYTES: usize = 512 << 10;

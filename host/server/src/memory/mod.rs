@@ -86,7 +86,8 @@ pub async fn monitor(env: Env, limit: u64, frontend: Frontend) {
     loop {
         let resident = headwater_node_control::used_memory(&env);
         let sockets = statistics.as_deref().and_then(|file| cgroup::socket_memory(&read, file)).unwrap_or(0);
-        frontend.sample_memory(resident + sockets, limit);
+        let executable = headwater_node_control::memory(&env).saturating_sub(resident);
+        frontend.sample_memory(resident + sockets, executable, limit);
 
         let pressure = Pressure::of(resident + sockets, limit);
         if pressure == Pressure::Critical && env.clock.monotonic() >= next_warning {
