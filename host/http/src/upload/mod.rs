@@ -4,6 +4,7 @@
 //! wrong node. An unread body is drained up to a limit: closing immediately would reset the connection and
 //! could discard the response.
 
+mod forwarded;
 mod keep_alive;
 mod receive;
 
@@ -13,26 +14,25 @@ use crate::access::Credential;
 use crate::admission::AdmittedReader;
 use crate::batch::order::Turn;
 use crate::body::{Body, BoxError};
-use crate::capacity::{Charge, Ledger, PEER_WINDOW, Reservation, Use};
+use crate::capacity::{Charge, PEER_WINDOW, Reservation, Use};
 use crate::error::Problem;
 use crate::memory::Pressure;
 use crate::present::Present;
 use crate::request::Sender;
 use crate::shared::Shared;
 use bytes::Bytes;
+use forwarded::ForwardingMemory;
 use futures_util::FutureExt;
 use headwater_env::{add, boxed};
 use headwater_node_auth::Denial;
 use headwater_node_protocol::limits::{HTTP2_STREAM_WINDOW, MAX_BODY};
 use http::{StatusCode, Version, header, request};
-use http_body::{Body as _, Frame, SizeHint};
+use http_body::{Body as _, Frame};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::body::Incoming;
-use receive::{FIRST_RESERVATION, Received, Receiver, UNRESERVED, busy};
-use std::pin::Pin;
+use receive::{FIRST_RESERVATION, Received, Receiver, UNRESERVED};
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 /// Why a request body could not be read.
@@ -388,24 +388,22 @@ impl Upload {
             _ if self.is_empty() => return Ok(Body::Empty.boxed_unsync()),
             _ => {}
         }
-        let ledger = self.shared.capacity.ledger.clone();
-        let length = Some(self.announced_length() as usize).filter(|length| *length > 0);
-        let bytes = length.unwrap_or(usize::MAX).min(self.window + MAX_FORWARDING);
+        let length = self.announced_length() as usize;
         self.unread = None;
-        let unsent = Some(ledger.try_charge(Use::UnreadBody, bytes).ok_or_else(|| busy(&self.shared))?);
+        let memory = ForwardingMemory::reserve(&self.shared, length, self.window)?;
         let State::Wire(incoming) = std::mem::replace(&mut self.place, State::Streamed) else {
             return Err(already_streamed());
         };
-        let incoming = Forwarded { incoming, ledger, bytes, unsent };
+        let incoming = memory.attach(incoming);
         let (Some(credential), Some(auth)) = (&self.credential, self.shared.auth.clone()) else {
-            return Ok(incoming.map_err(Into::into).boxed_unsync());
+            return Ok(incoming.boxed_unsync());
         };
         let grant = credential.grant.clone();
         let charge = move |frame: Frame<Bytes>| {
             auth.charge(&grant, frame.data_ref().map_or(0, Bytes::len));
             frame
         };
-        Ok(incoming.map_frame(charge).map_err(Into::into).boxed_unsync())
+        Ok(incoming.map_frame(charge).boxed_unsync())
     }
 }
 
@@ -416,42 +414,6 @@ fn window(incoming: &Incoming, sender: Sender) -> usize {
         _ if incoming.is_end_stream() => 0,
         Some(length) if length <= UNRESERVED as u64 => 0,
         length => length.unwrap_or(u64::MAX).min(window as u64) as usize,
-    }
-}
-
-/// A body that is streamed to another node. It is charged for except while it waits for its client.
-struct Forwarded {
-    incoming: Incoming,
-    ledger: Arc<Ledger>,
-    /// What piles up if the other node does not read.
-    bytes: usize,
-    unsent: Option<Charge>,
-}
-
-impl http_body::Body for Forwarded {
-    type Data = Bytes;
-    type Error = hyper::Error;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
-        let this = self.get_mut();
-        let polled = Pin::new(&mut this.incoming).poll_frame(context);
-        if polled.is_pending() {
-            this.unsent = None;
-        } else if this.unsent.is_none() {
-            this.unsent = Some(this.ledger.charge(Use::UnreadBody, this.bytes));
-        }
-        polled
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.incoming.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.incoming.size_hint()
     }
 }
 
@@ -473,8 +435,6 @@ impl Drop for Upload {
     }
 }
 
-/// What a peer connection queues of a streamed body, with the chunk that waits for it.
-const MAX_FORWARDING: usize = 256 << 10;
 /// As long as curl waits for `100 Continue`.
 const CONTINUE_DELAY: Duration = Duration::from_secs(1);
 /// Size limit for draining an unread body.
