@@ -104,6 +104,7 @@ impl Metered {
     }
 
     /// h2 decodes whatever it can read, and queues responses without limit, so its input must wait for both.
+    #[inline(never)]
     fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let Some(http2) = &mut self.http2 else { return Poll::Ready(()) };
         let ledger = &self.shared.capacity.ledger;
@@ -121,6 +122,7 @@ impl Metered {
     }
 
     /// Charges for new input. Returns false if there is no memory for it.
+    #[inline(never)]
     fn charge(&mut self, input: &[u8]) -> bool {
         if self.http2.is_none() && self.inner.is_http2() {
             let blocks = HeaderBlocks::after(self.received);
@@ -159,6 +161,7 @@ impl Metered {
     }
 
     /// Returns the error that closes the connection. An HTTP/1 client that is waiting for a response gets a 503 first.
+    #[cold]
     fn refuse(&mut self, context: &mut Context<'_>) -> io::Error {
         self.is_refused = true;
         self.head = None;
@@ -172,17 +175,25 @@ impl Metered {
     }
 
     /// Records the outcome of a write.
+    #[inline]
     fn wrote<T>(&mut self, polled: Poll<io::Result<T>>, context: &mut Context<'_>) -> Poll<io::Result<T>> {
-        if polled.is_ready() {
-            self.unblock(context);
-            return polled;
+        if polled.is_pending() {
+            return self.block(context).map(Err);
         }
+        if self.blocked.is_some() {
+            self.unblock(context);
+        }
+        polled
+    }
 
+    /// Returns an error if the connection is aborted.
+    #[cold]
+    fn block(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         let socket = &self.client.socket;
         socket.writer.register(context.waker());
         if socket.is_aborted.load(SeqCst) {
             let cause = "the client is not reading, and the node is low on memory";
-            return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, cause)));
+            return Poll::Ready(io::Error::new(io::ErrorKind::ConnectionAborted, cause));
         }
 
         if self.blocked.is_none() {
@@ -194,10 +205,9 @@ impl Metered {
         Poll::Pending
     }
 
+    #[cold]
     fn unblock(&mut self, context: &mut Context<'_>) {
-        if self.blocked.take().is_none() {
-            return;
-        }
+        self.blocked = None;
         *self.client.socket.blocked_since.lock() = None;
         if self.http2.as_mut().is_some_and(|http2| std::mem::take(&mut http2.is_paused)) {
             context.waker().wake_by_ref();
@@ -211,7 +221,9 @@ impl AsyncRead for Metered {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        ready!(self.poll_turn(context));
+        if self.http2.is_some() {
+            ready!(self.poll_turn(context));
+        }
 
         let before = buffer.filled().len();
         if Pin::new(&mut self.inner).poll_read(context, buffer)?.is_pending() {
