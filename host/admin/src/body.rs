@@ -49,7 +49,8 @@ impl FromRequest<RouterState> for RawBody {
 }
 
 async fn read(mut body: axum::body::Body) -> Result<Bytes, Problem> {
-    let (mut buffer, mut length) = (BytesMut::new(), 0);
+    let mut buffer = BytesMut::new();
+    let mut length = 0;
     // An oversized body is drained, because closing the connection early could discard the response.
     while length <= MAX_DRAIN_BYTES
         && let Some(frame) = body.frame().await

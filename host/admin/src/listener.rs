@@ -102,7 +102,9 @@ impl Admin {
                     continue;
                 }
             };
-            let (env, service, builder) = (env.clone(), self.service.clone(), builder.clone());
+            let env = env.clone();
+            let service = self.service.clone();
+            let builder = builder.clone();
             while connections.try_join_next().is_some() {}
             connections.spawn(async move {
                 let requests = |request| service(with_host(request));

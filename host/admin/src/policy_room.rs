@@ -14,7 +14,8 @@ pub struct Upload<'a> {
 
 /// Removes as many old versions with the same name as necessary, and returns their digests.
 pub async fn make_room(state: &AdminState, upload: Upload<'_>) -> Result<Vec<String>, Problem> {
-    let (obsolete, mut removed) = (versions_to_remove(&*latest_view(state).await, upload), Vec::new());
+    let obsolete = versions_to_remove(&*latest_view(state).await, upload);
+    let mut removed = Vec::new();
     for policy in obsolete {
         let result = state.metadata.propose(Command::RemovePolicy { policy }).await;
         // A concurrent push may have removed it.
@@ -59,7 +60,8 @@ mod tests {
 
     #[test]
     fn only_unused_versions_of_the_name_are_removed_and_only_if_that_suffices() {
-        let (mut cluster, by) = (three(), session(1, 10));
+        let mut cluster = three();
+        let by = session(1, 10);
         let digests = [0, 1, 2, 3, 4, 5].map(|number| {
             let name = if number == 0 { "other" } else { "mine" }.into();
             let component = vec![number; 2 * MIB + MIB / 2].into();
@@ -84,7 +86,8 @@ mod tests {
 
         // Apply has the same limit.
         for (bytes, fits) in [(MIB + 1, false), (MIB, true)] {
-            let (name, component) = ("mine".into(), vec![7; bytes].into());
+            let name = "mine".into();
+            let component = vec![7; bytes].into();
             let put = Command::PutPolicy { name, version: "1".into(), needs: Needs::default(), component };
             assert_eq!(matches!(cluster.propose(by, put), Outcome::Applied(_)), fits);
         }

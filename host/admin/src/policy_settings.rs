@@ -113,7 +113,9 @@ pub async fn warnings(state: &AdminState, policy: Digest, config: &Config) -> Ve
     if !state.policies.is_configurable(policy) {
         return Vec::new();
     }
-    let (view, policies, config) = (state.metadata.view(), state.policies.clone(), config.clone());
+    let view = state.metadata.view();
+    let policies = state.policies.clone();
+    let config = config.clone();
     let evaluation = state.controller.evaluate(&view, move |view, _| {
         let trial = policies.trial_configured(policy, &config).ok()?;
         let mut warnings = trial.warnings(&view.candidates(trial.description().needs));

@@ -52,7 +52,8 @@ pub struct QuotaScan {
 
 /// Runs the next scan, off the async workers.
 pub async fn nearest(state: &Arc<AdminState>) -> Nearest {
-    let (view, scanned) = (state.metadata.view(), state.clone());
+    let view = state.metadata.view();
+    let scanned = state.clone();
     if view.quotas().next().is_none() {
         return Nearest::default();
     }
@@ -85,7 +86,8 @@ impl QuotaScan {
         candidates.extend(known.filter_map(|prefix| Some((prefix, state.listed_quota(prefix)?))));
 
         let mut prefixes = Vec::from_iter(candidates.into_iter().map(|(prefix, quota)| {
-            let (usage, traffic) = (state.usage(prefix), traffic.get(prefix).copied().unwrap_or_default());
+            let usage = state.usage(prefix);
+            let traffic = traffic.get(prefix).copied().unwrap_or_default();
             let resources = [
                 (Resource::Streams, usage.streams, quota.streams),
                 (Resource::Bytes, usage.bytes, quota.bytes),

@@ -45,7 +45,8 @@ impl RouteTable {
     pub fn into_router(self, state: &RouterState) -> Router {
         let mut router = self.undocumented.into_iter().fold(Router::new(), Router::merge);
         for route in self.resources {
-            let (path, allow) = (path(&route), allowed_methods(&route));
+            let path = path(&route);
+            let allow = allowed_methods(&route);
             let handlers = reject_other_methods(route, allow);
             // An empty last parameter is the handler's to reject, but axum would not match it.
             if let Some((prefix, _)) = path.rsplit_once('{').filter(|_| path.ends_with('}')) {
@@ -62,7 +63,8 @@ impl RouteTable {
             .layer(map_request_with_state(state.clone(), admit));
         // A layer does not apply to routes that are added after it.
         for route in self.probes {
-            let (path, (_, _, handlers)) = (path(&route), route);
+            let path = path(&route);
+            let (_, _, handlers) = route;
             let probe = handlers.with_state::<()>(state.clone()).map_request(|mut request: Request| {
                 *request.method_mut() = Method::GET;
                 request

@@ -219,7 +219,8 @@ impl FromStr for QuotaQuery {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (mut prefix, mut each) = (None, false);
+        let mut prefix = None;
+        let mut each = false;
         for (key, value) in distinct_parameters(text)? {
             match &*key {
                 "prefix" => prefix = Some(value.into_owned()),

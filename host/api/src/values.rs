@@ -12,7 +12,8 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     let invalid = |cause: &str| {
         format!("`{text}` is not a duration ({cause}): expected a value such as 500ms, 5s or 10m")
     };
-    let (mut total, mut rest) = (Duration::ZERO, text);
+    let mut total = Duration::ZERO;
+    let mut rest = text;
     // Terms are added here because humantime's own sum can panic on overflow.
     loop {
         let after_unit =

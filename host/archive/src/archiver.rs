@@ -98,7 +98,8 @@ async fn watch(writer: &Writer) {
 }
 
 async fn serve(writer: &Writer, interval: Duration) {
-    let (mut pacer, mut leader_failed) = (Pacer::new(interval), false);
+    let mut pacer = Pacer::new(interval);
+    let mut leader_failed = false;
     loop {
         let target = writer.source.next_target().await;
         let is_leader = writer.source.is_leader();
@@ -128,7 +129,8 @@ async fn ask_leader(writer: &Writer, target: u64) -> u64 {
 }
 
 async fn write_locally(writer: &Writer, target: u64, grace: Duration, pacer: &mut Pacer) -> u64 {
-    let (env, mut backoff) = (writer.archive.store.env(), backoff());
+    let env = writer.archive.store.env();
+    let mut backoff = backoff();
     // A segment takes all entries that are applied by then.
     let delay = grace.max(pacer.allowed_at().saturating_sub(env.clock.monotonic()));
     if !delay.is_zero() {

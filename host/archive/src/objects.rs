@@ -102,7 +102,9 @@ impl Archive {
             let after = (number > 0).then(|| self.key(LOG, number));
             self.store.listing(self.path(LOG), after)
         };
-        let (mut listing, mut last, mut has_skipped) = (list_after(from), from, false);
+        let mut listing = list_after(from);
+        let mut last = from;
+        let mut has_skipped = false;
         while let Some(page) = listing.next_page().await? {
             last = self.numbers(LOG, &page).fold(last, u64::max);
             // A new leader acknowledges no change until it has the head, so it must not list a long log.
@@ -116,7 +118,8 @@ impl Archive {
 
     /// Advances from an existing segment to one within a page of the last.
     async fn skip_segments(&self, mut number: u64) -> Result<u64, ArchiveError> {
-        let (mut step, mut is_bounded) = (Listing::PAGE_KEYS as u64, false);
+        let mut step = Listing::PAGE_KEYS as u64;
+        let mut is_bounded = false;
         while step >= Listing::PAGE_KEYS as u64 {
             let next = number.saturating_add(step);
             if next > number && self.store.read_object(&self.key(LOG, next)).await?.is_some() {

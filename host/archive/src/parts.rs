@@ -64,13 +64,15 @@ pub fn snapshot_of(object: &Path) -> Path {
 
 /// Creates a snapshot unless its key is taken.
 pub async fn write(store: &Store, key: &Path, state: &State) -> Result<Written, StoreError> {
-    let (env, state) = (store.env(), state.clone());
+    let env = store.env();
+    let state = state.clone();
     let (mut part, mut rest) = env.blocking(move || next_part(snapshot::export(&state).peekable())).await;
     if rest.is_none() {
         let bytes = part.len() as u64;
         return Ok(Written { bytes, is_taken: store.create_object(key, part).await?.is_some() });
     }
-    let (mut manifest, mut bytes) = (Manifest { nonce: env.entropy.u64(), parts: 0 }, 0);
+    let mut manifest = Manifest { nonce: env.entropy.u64(), parts: 0 };
+    let mut bytes = 0;
     let stored = async {
         loop {
             bytes += part.len() as u64;
@@ -104,7 +106,8 @@ fn next_part(mut chunks: Peekable<Chunks>) -> (Bytes, Option<Peekable<Chunks>>) 
 
 /// Reads and verifies a snapshot. A large state keeps its tables in `sink`, which must be empty.
 pub async fn read(store: &Store, key: &Path, sink: Arc<dyn Sink>) -> Result<State, ArchiveError> {
-    let (first, mut loader) = (fetch(store, key.clone()).await?, Loader::new(sink));
+    let first = fetch(store, key.clone()).await?;
+    let mut loader = Loader::new(sink);
     let manifest = Manifest::decode(&first);
     let keys = manifest.as_ref().map(|manifest| manifest.keys(key)).unwrap_or_default();
     let rest = stream::iter(keys).map(|key| fetch(store, key)).buffered(2).boxed();

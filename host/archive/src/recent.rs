@@ -103,7 +103,8 @@ impl Archive {
             let mut segments = decoded.collect::<Result<Vec<_>, _>>()?;
             // A segment follows the archive or an earlier one of its session, and that has a lower index.
             segments.sort_by_key(|segment| segment.index);
-            let (last, mut reached) = (segments.last().map_or(0, |segment| segment.index), state.index());
+            let last = segments.last().map_or(0, |segment| segment.index);
+            let mut reached = state.index();
             let mut chain = Vec::new();
             for segment in segments {
                 if segment.after <= reached && reached < segment.index {

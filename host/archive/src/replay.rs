@@ -127,7 +127,8 @@ impl Archive {
         {
             return Ok(Start { number: guess, weight_before: segment.weight_before });
         }
-        let (mut low, mut high) = (0, head.number);
+        let mut low = 0;
+        let mut high = head.number;
         while low < high {
             let middle = low.midpoint(high);
             // Earlier segments may be pruned, or damaged without harm.

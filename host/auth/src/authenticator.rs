@@ -193,7 +193,8 @@ impl Authenticator {
         if !is_equal(&stored.hash.0, &sha256(text.as_bytes()).0) {
             return Err(Denial::UNKNOWN);
         }
-        let (holder, expires_ms) = (Holder::Token(id), stored.expires_ms.unwrap_or(u64::MAX));
+        let holder = Holder::Token(id);
+        let expires_ms = stored.expires_ms.unwrap_or(u64::MAX);
         let limiter = self.limiter(holder, stored.limits);
         Ok(Grant { holder, scope: token::scope(&stored), expires_ms, key: None, app_token: None, limiter })
     }
@@ -280,7 +281,8 @@ impl Authenticator {
             let view = self.log.view();
             (view.last_url_key(), view.url_key(view.last_url_key()).cloned())
         };
-        let (now_ms, (last, key)) = (self.env.now_ms(), newest());
+        let now_ms = self.env.now_ms();
+        let (last, key) = newest();
         if key.is_none_or(|key| now_ms.saturating_sub(key.created_ms) >= SIGNING_MS) {
             let mut key = UrlKey { secret: [0; 32], created_ms: now_ms };
             self.env.entropy.fill(&mut key.secret);
@@ -362,7 +364,8 @@ impl Authenticator {
 
     fn limiter(&self, holder: Holder, own: RateLimits) -> Option<Arc<Limiter>> {
         let default = self.options.limits;
-        let (requests, bytes) = (own.requests.or(default.requests), own.bytes.or(default.bytes));
+        let requests = own.requests.or(default.requests);
+        let bytes = own.bytes.or(default.bytes);
         self.limiters.get(holder, RateLimits { requests, bytes })
     }
 

@@ -56,10 +56,12 @@ mod tests {
 
     #[test]
     fn only_the_whole_text_matches_and_the_size_is_bounded() {
-        let (holder, scope) = (Holder::Subject(1), Default::default());
+        let holder = Holder::Subject(1);
+        let scope = Default::default();
         let grant =
             Arc::new(Grant { holder, scope, expires_ms: 0, key: None, app_token: None, limiter: None });
-        let (cache, text) = (Cache::default(), b"claims.0123456789abcdef");
+        let cache = Cache::default();
+        let text = b"claims.0123456789abcdef";
         cache.insert(text, grant.clone());
         assert!(cache.get(text).is_some());
         for other in [&b"Claims.0123456789abcdef"[..], &text[1..], &text[..22], b""] {

@@ -58,7 +58,8 @@ impl Freshness {
 
     /// Waits until the local view has everything that was committed before the call.
     pub async fn confirm(&self) -> Result<(), Denial> {
-        let (next, mut confirmed) = (self.started.load(SeqCst) + 1, self.confirmed.subscribe());
+        let next = self.started.load(SeqCst) + 1;
+        let mut confirmed = self.confirmed.subscribe();
         self.wanted.notify_one();
         let wait = async { confirmed.wait_for(|number| *number >= next).await.is_ok() };
         if self.env.timeout(CONFIRM_TIMEOUT, wait).await == Some(true) { Ok(()) } else { Err(self.stale()) }
@@ -71,7 +72,8 @@ impl Freshness {
     pub async fn run(&self, log: &dyn Log, confirmations: &AtomicU64) {
         let clock = &self.env.clock;
         loop {
-            let (number, start) = (self.started.fetch_add(1, SeqCst) + 1, clock.boot());
+            let number = self.started.fetch_add(1, SeqCst) + 1;
+            let start = clock.boot();
             let is_confirmed = log.barrier().await.is_ok();
             if is_confirmed {
                 count(confirmations);

@@ -175,7 +175,8 @@ impl Jwks {
                 parse(headwater_node_outbound::send(&self.env, url, request).await?.body())
             }
             JwksSource::File(path) => {
-                let (disk, path) = (self.env.disk.clone(), path.clone());
+                let disk = self.env.disk.clone();
+                let path = path.clone();
                 parse(&self.env.blocking(move || disk.read(&path)).await?)
             }
         }

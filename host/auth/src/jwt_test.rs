@@ -33,7 +33,9 @@ fn verify(
     let claims = merge(json!({ "iss": "app", "sub": "user", "exp": 2 }), claims);
     let message = [header, claims].map(|part| BASE64.encode(part.to_string())).join(".");
     let text = format!("{message}.{}", BASE64.encode(sign(message.as_bytes())));
-    let (issuer, audience, scope_claim) = ("app".to_owned(), "streams".to_owned(), claim.to_owned());
+    let issuer = "app".to_owned();
+    let audience = "streams".to_owned();
+    let scope_claim = claim.to_owned();
     let options = JwtOptions { jwks: JwksSource::File("keys".into()), issuer, audience, scope_claim };
     jwt::verify(&text, &Vec::from_iter(keys.into_iter().map(Arc::new)), &options, 0)
 }
@@ -55,7 +57,8 @@ fn with_claims(claims: Value, claim: &str) -> Result<Grant, Denial> {
 fn tokens_of_hosted_issuers_are_accepted() {
     let pair = RsaKeyPair::generate(KeySize::Rsa2048).unwrap();
     let public = pair.public_key();
-    let (n, e) = (public.modulus().big_endian_without_leading_zero().to_vec(), public.exponent());
+    let n = public.modulus().big_endian_without_leading_zero().to_vec();
+    let e = public.exponent();
     let key = json!({ "kty": "RSA", "n": BASE64.encode(n), "e": BASE64.encode(e.big_endian_without_leading_zero()) });
     let keys = json!([
         // Keycloak also lists its encryption key. Entra's keys have no `alg`.

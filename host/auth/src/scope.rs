@@ -147,7 +147,8 @@ impl Scope {
         if self.0.len() == MAX_PREFIXES {
             return Err(format!("a token may have at most {MAX_PREFIXES} prefixes"));
         }
-        let (prefix, mut bits) = (prefix.parse()?, 0);
+        let prefix = prefix.parse()?;
+        let mut bits = 0;
         for permission in permissions {
             bits |= permission.parse::<Permission>()? as u32;
         }

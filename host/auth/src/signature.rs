@@ -38,7 +38,8 @@ impl Claims {
     /// Reads the claims without verifying them.
     pub fn parse(signature: &str) -> Option<Claims> {
         let mut fields = signature.split('.');
-        let (key, expires_ms) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+        let key = fields.next()?.parse().ok()?;
+        let expires_ms = fields.next()?.parse().ok()?;
         let (kind, id) = fields.next()?.split_at_checked(1)?;
         let holder = match (kind, id.parse().ok()?) {
             ("t", id) => Holder::Token(id),

@@ -20,7 +20,8 @@ pub fn generate(
     limits: RateLimits,
     expires_ms: Option<u64>,
 ) -> (TokenId, String, Token) {
-    let (id, mut secret) = (TokenId(env.entropy.u64()), [0; 32]);
+    let id = TokenId(env.entropy.u64());
+    let mut secret = [0; 32];
     env.entropy.fill(&mut secret);
     let text = format!("{MARKER}{id}_{}", URL_SAFE_NO_PAD.encode(secret));
     let token = Token {

@@ -216,8 +216,8 @@ impl AdminClient {
         let mut first_failure = None;
         loop {
             let reply = self.send(Method::GET, path, Bytes::new()).await;
-            let (has_failed, now) =
-                (reply.as_ref().map_or(true, Reply::is_gateway_error), self.env.clock.monotonic());
+            let has_failed = reply.as_ref().map_or(true, Reply::is_gateway_error);
+            let now = self.env.clock.monotonic();
             if !has_failed || now - *first_failure.get_or_insert(now) >= self.timeout {
                 return reply?.into_result();
             }
@@ -394,7 +394,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_rotated_token_file_is_read_again() {
         let server = MockServer::start().await;
-        let (env, file) = (server.client_env(), PathBuf::from("/etc/token"));
+        let env = server.client_env();
+        let file = PathBuf::from("/etc/token");
         env.disk.create_dir_all(std::path::Path::new("/etc")).unwrap();
         env.disk.write_atomic(&file, b"old").unwrap();
         let args = AdminArgs { url: "node:4437".to_owned(), token_file: Some(file.clone()), json: false };
@@ -421,7 +422,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn stream_names_are_not_normalized() {
         let server = MockServer::start().await;
-        let (client, path) = (server.admin_client(), paths::admin_stream("/../nodes/1"));
+        let client = server.admin_client();
+        let path = paths::admin_stream("/../nodes/1");
         let (_, request) =
             tokio::join!(async { client.get(&path).await.unwrap() }, server.respond("200 OK", ""));
         assert!(request.starts_with("GET /admin/streams/../nodes/1 HTTP/1.1\r\n"), "{request}");

@@ -60,10 +60,12 @@ fn parse<'a>(serve: &'a Command, text: &str) -> Result<Vec<(&'a Arg, Vec<String>
     })?;
     let mut entries: Vec<_> = table.get_ref().iter().collect();
     entries.sort_by_key(|(key, _)| key.span().start);
-    let (mut settings, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut settings = Vec::new();
+    let mut seen = BTreeSet::new();
     for (key, value) in entries {
         let is_inline = text.as_bytes().get(value.span().start) == Some(&b'{');
-        let (line, key) = (line(key.span().start), &**key.get_ref());
+        let line = line(key.span().start);
+        let key = &**key.get_ref();
         let Some(arg) = find(serve, key) else {
             bail!("line {line}: {}", unknown(serve, key, value.get_ref()))
         };

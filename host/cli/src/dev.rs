@@ -191,7 +191,8 @@ fn print_banner(cluster: &LocalCluster, demo: Option<&Demo>) {
         let pid = child.id().map(|pid| format!("    pid {pid}")).unwrap_or_default();
         out!("node {}    {}    admin {}{pid}", node.id, node.client_url(), node.admin_url());
     }
-    let (first, last) = (nodes[0].client_url(), nodes[nodes.len() - 1].client_url());
+    let first = nodes[0].client_url();
+    let last = nodes[nodes.len() - 1].client_url();
     let ca = cluster.ca_file().map(shell_word);
     let curl = ca.as_ref().map_or_else(|| "curl".to_owned(), |ca| format!("curl --cacert {ca}"));
     out!("data      {}", cluster.dir.display());

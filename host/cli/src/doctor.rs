@@ -91,7 +91,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_older_release_is_named() {
         let server = MockServer::start().await;
-        let (client, body) = (server.admin_client(), r#"{"detail":"the admin API has no /admin/problems"}"#);
+        let client = server.admin_client();
+        let body = r#"{"detail":"the admin API has no /admin/problems"}"#;
         let error = tokio::join!(problems(&client), server.respond("404 Not Found", body)).0.unwrap_err();
         assert!(error.to_string().contains("the node runs an older release"), "{error}");
     }

@@ -83,9 +83,12 @@ impl LocalCluster {
 
     /// Like [`prepare`](Self::prepare), with ports that the system chooses.
     pub fn prepare_on_free_ports(env: &Env, dir: &Path, count: u16) -> anyhow::Result<LocalCluster> {
-        let (mut ports, mut nodes) = (FreePorts::default(), Vec::new());
+        let mut ports = FreePorts::default();
+        let mut nodes = Vec::new();
         for id in 1..=count {
-            let (client, admin, peer) = (ports.reserve()?, ports.reserve()?, ports.reserve()?);
+            let client = ports.reserve()?;
+            let admin = ports.reserve()?;
+            let peer = ports.reserve()?;
             nodes.push(LocalNode { id, client, admin, peer, roots: None });
         }
         LocalCluster::new(env, dir, nodes, ports)
@@ -182,9 +185,12 @@ impl LocalCluster {
 
     /// Waits until one node is ready. Fails if it exits first.
     pub async fn wait_node_ready(&mut self, index: usize) -> anyhow::Result<()> {
-        let (env, node, child) = (&self.env, &self.nodes[index], &mut self.children[index]);
+        let env = &self.env;
+        let node = &self.nodes[index];
+        let child = &mut self.children[index];
         let client = node.admin_client(env)?.timeout(Duration::from_secs(2));
-        let (started, mut warned) = (env.clock.monotonic(), false);
+        let started = env.clock.monotonic();
+        let mut warned = false;
         loop {
             if let Some(status) = child.try_wait()? {
                 bail!(
@@ -330,7 +336,8 @@ async fn check_ports(env: &Env, nodes: &[LocalNode]) -> anyhow::Result<()> {
     for node in nodes {
         for (listener, address) in [("clients", node.client), ("admin", node.admin), ("peers", node.peer)] {
             if let Err(e) = env.net.bind(address).await {
-                let (port, id) = (address.port(), node.id);
+                let port = address.port();
+                let id = node.id;
                 bail!(
                     "cannot bind port {port} (node {id}, {listener}): {e}. Free it or choose another --port"
                 );

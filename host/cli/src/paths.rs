@@ -8,7 +8,8 @@ const SEGMENT_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').r
 /// The path of a stream: adds a missing leading slash and escapes characters that a path cannot contain.
 pub fn stream(name: &str) -> String {
     let slash = if name.starts_with('/') { "" } else { "/" };
-    let (mut path, mut rest) = (slash.to_owned(), name);
+    let mut path = slash.to_owned();
+    let mut rest = name;
     while let Some((before, raw, after)) = split_at_raw(rest) {
         path.extend(escape_path(before));
         path.push(raw);

@@ -56,7 +56,8 @@ pub async fn run(PurgeArgs { wait, admin }: PurgeArgs, env: Env) -> anyhow::Resu
 async fn wait_until_done(client: &AdminClient, env: &Env, first: Value) -> anyhow::Result<Value> {
     let mut request = PurgeRequest::default();
     request.index = Some(decode::<Purge>(&first)?.index);
-    let (mut response, mut progress) = (anyhow::Ok(first), Progress::default());
+    let mut response = anyhow::Ok(first);
+    let mut progress = Progress::default();
     let mut causes = Causes::default();
     loop {
         let now = env.clock.monotonic();

@@ -27,7 +27,9 @@ pub fn stop_signal() -> impl Future<Output = ()> {
 
 /// Handles signals from now on and passes a line about each to `log`. Resolves when one requests a shutdown.
 pub fn handle_signals(log: fn(&str)) -> impl Future<Output = ()> {
-    let (mut signals, stop, clock) = (signals(), CancellationToken::new(), Env::real().clock);
+    let mut signals = signals();
+    let stop = CancellationToken::new();
+    let clock = Env::real().clock;
     let stopped = stop.clone().cancelled_owned();
     tokio::spawn(async move {
         let mut first_stop = None;

@@ -65,7 +65,8 @@ async fn call(client: &AdminClient, method: Method, path: &str) -> anyhow::Resul
 }
 
 fn render_status(status: &UpgradeStatus) -> String {
-    let (version, latest) = (status.cluster_version, status.latest_version);
+    let version = status.cluster_version;
+    let latest = status.latest_version;
     let rows: Vec<_> = status.nodes.iter().map(|node| node_row(node, latest)).collect();
     let advice = if version >= latest {
         "Nothing to finalize.".to_owned()

@@ -24,7 +24,9 @@ pub struct UsageArgs {
 }
 
 pub async fn run(UsageArgs { prefix, total, api }: UsageArgs, env: Env) -> anyhow::Result<Exit> {
-    let (prefix, as_json, api) = (paths::stream(&prefix), api.json(), api.connect(env)?);
+    let prefix = paths::stream(&prefix);
+    let as_json = api.json();
+    let api = api.connect(env)?;
     // Without a limit, a page is as long as a table can usefully be.
     let limit = if total { Some(0) } else { as_json.then_some(MAX_LIMIT) };
     let mut page = fetch(&api, &prefix, None, limit).await?;

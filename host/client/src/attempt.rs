@@ -43,7 +43,8 @@ struct Referral {
 impl Attempt<'_> {
     /// Sends the request and follows 307 redirects.
     pub async fn follow(&mut self, mut url: String) -> Result<Response> {
-        let (request, mut referral) = (self.request, None);
+        let request = self.request;
+        let mut referral = None;
         for _ in 0..=MAX_REDIRECTS {
             let response = match (self.exchange(request, &url, self.timeout()).await, referral.take()) {
                 (Ok(response), _) => response,

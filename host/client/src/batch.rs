@@ -37,7 +37,8 @@ impl<'a> Record<'a> {
         // Unchecked, `1,2` would be valid inside an array.
         let value: &RawValue = serde_json::from_slice(data)
             .map_err(|error| Error::input(format!("expected one JSON value: {error}")))?;
-        let (data, depth) = (value.get().as_bytes(), depth(value.get()));
+        let data = value.get().as_bytes();
+        let depth = depth(value.get());
         if depth < MAX_DEPTH && data.len() + 2 <= MAX_BODY {
             Ok(Record { data, framing: Framing::Array })
         } else if depth <= MAX_DEPTH && !data.starts_with(b"[") {
@@ -51,7 +52,10 @@ impl<'a> Record<'a> {
 
 /// The nesting depth of valid JSON.
 fn depth(json: &str) -> usize {
-    let (mut bytes, mut in_string, mut open, mut deepest) = (json.bytes(), false, 0, 0);
+    let mut bytes = json.bytes();
+    let mut in_string = false;
+    let mut open = 0;
+    let mut deepest = 0;
     while let Some(byte) = bytes.next() {
         match byte {
             b'\\' => _ = bytes.next(),

@@ -60,14 +60,16 @@ impl Connector {
     pub async fn connect(&self, uri: &Uri) -> Result<TokioIo<Socket>> {
         // Unlike `Uri`, `Url` validates the port and knows each scheme's default.
         let url = parse_url(&uri.to_string())?;
-        let (host, port) = (url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or(80));
+        let host = url.host_str().unwrap_or_default();
+        let port = url.port_or_known_default().unwrap_or(80);
         let mut tls = None;
         if url.scheme() == "https" {
             let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
                 .map_err(|_| Error::input(format!("`{host}` is not a valid TLS server name")))?;
             tls = Some((TlsConnector::from(self.roots.config()?), name));
         }
-        let (address, proxy) = (format!("{host}:{port}"), self.proxy(uri).await);
+        let address = format!("{host}:{port}");
+        let proxy = self.proxy(uri).await;
         let connect = async {
             let tcp = match &proxy {
                 Some(proxy) => {

@@ -61,7 +61,8 @@ impl Network {
     /// An entry is a status with optional headers, and optionally an empty line and a body.
     pub async fn serve(&self, host: &str, script: &[&str]) -> Requests {
         let listener = self.0.env(host).net.bind(SocketAddr::from(([0, 0, 0, 0], 80))).await.unwrap();
-        let (script, requests) = (script.iter().map(|it| (*it).to_owned()).collect(), Requests::default());
+        let script = script.iter().map(|it| (*it).to_owned()).collect();
+        let requests = Requests::default();
         tokio::spawn(play(listener, script, requests.clone()));
         requests
     }

@@ -61,7 +61,8 @@ async fn an_idle_tail_outlasts_a_firewall_that_drops_every_long_poll() {
 async fn a_proxy_is_used_only_if_the_node_is_blocked() {
     for (is_blocked, except, uses_proxy) in [(true, "", true), (false, "", false), (true, "a", false)] {
         let network = Network::new();
-        let (node, proxy) = (network.serve("a", &[STORED]).await, network.serve("proxy", &[STORED]).await);
+        let node = network.serve("a", &[STORED]).await;
+        let proxy = network.serve("proxy", &[STORED]).await;
         if is_blocked {
             network.block("a");
         }

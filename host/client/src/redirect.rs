@@ -24,7 +24,8 @@ pub fn check_redirect(from: &str, to: &str) -> Result<()> {
 /// login page for example, is not. The token never moves to a connection that is easier to read.
 pub fn check_token_redirect(from: &str, to: &str, headers: &HeaderMap) -> Result<()> {
     check_redirect(from, to)?;
-    let (source, target) = (parse_url(from)?, parse_url(to)?);
+    let source = parse_url(from)?;
+    let target = parse_url(to)?;
     let reason = if source.origin() == target.origin() {
         return Ok(());
     } else if !headers.contains_key(OWNER) {

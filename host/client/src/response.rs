@@ -124,7 +124,8 @@ impl Response {
 
     /// The error that a response other than 2xx stands for, with the server's message.
     pub fn to_error(&self, has_token: bool) -> Error {
-        let (status, url) = (self.status.as_u16(), &self.url);
+        let status = self.status.as_u16();
+        let url = &self.url;
         let problem: ErrorBody = serde_json::from_slice(&self.body).unwrap_or_default();
         let kind = match status {
             401 => ErrorKind::Unauthorized,

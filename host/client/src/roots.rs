@@ -19,7 +19,8 @@ pub struct Roots(Option<Arc<ClientConfig>>);
 impl Roots {
     /// Trusts only the certificates in a PEM file.
     pub fn from_pem(pem: &[u8]) -> Result<Roots> {
-        let (mut store, mut trusted) = (RootCertStore::empty(), Vec::new());
+        let mut store = RootCertStore::empty();
+        let mut trusted = Vec::new();
         for certificate in CertificateDer::pem_slice_iter(pem) {
             let certificate = certificate.map_err(|error| Error::input(format!("invalid PEM: {error}")))?;
             store

@@ -43,14 +43,18 @@ impl Session {
         let timeout = if request.unattended { self.reconnect_timeout } else { self.retry_timeout };
         let request_id = self.request_id.unwrap_or_else(|| self.env.entropy.u64());
         let mut backoff = Backoff::new(FIRST_RETRY, LAST_RETRY);
-        let (mut first_failure, mut last_reason, mut nodes_tried) = (None, String::new(), 0);
-        let (mut repeated, mut rejected_since) = (false, None);
+        let mut first_failure = None;
+        let mut last_reason = String::new();
+        let mut nodes_tried = 0;
+        let mut repeated = false;
+        let mut rejected_since = None;
         if self.token.current().is_none() {
             self.token.renew(&self.env, None).await?;
         }
         loop {
             let route = self.owners.route(request.path);
-            let (token, started) = (self.token.current(), self.env.clock.monotonic());
+            let token = self.token.current();
+            let started = self.env.clock.monotonic();
             let mut attempt = Attempt {
                 session: self,
                 request,
@@ -121,7 +125,8 @@ impl Session {
         rejected: Option<&HeaderValue>,
         since: &mut Option<Duration>,
     ) -> Result<()> {
-        let (is_first, now) = (since.is_none(), self.env.clock.monotonic());
+        let is_first = since.is_none();
+        let now = self.env.clock.monotonic();
         let left = self.retry_timeout.saturating_sub(now - *since.get_or_insert(now));
         let may_wait = response.is_token_expired() && self.token.expects_replacement() && !left.is_zero();
         let error = response.to_error(rejected.is_some());

@@ -67,7 +67,8 @@ async fn names_and_request_id_survive_redirects_unchanged() {
 #[tokio::test(start_paused = true)]
 async fn the_owner_is_remembered_until_it_fails_and_gets_the_token() {
     let network = Network::new();
-    let (a, b) = (network.serve("a", &[TO_B, STORED]).await, network.serve("b", &[STORED, STORED]).await);
+    let a = network.serve("a", &[TO_B, STORED]).await;
+    let b = network.serve("b", &[STORED, STORED]).await;
     let stream = stream(network.client().token("secret"));
     for record in ["1", "2", "3"] {
         stream.append(record).await.unwrap();
@@ -83,8 +84,8 @@ async fn the_owner_is_remembered_until_it_fails_and_gets_the_token() {
 #[tokio::test(start_paused = true)]
 async fn the_token_does_not_follow_a_foreign_redirect() {
     let (network, foreign) = (Network::new(), "307 Moved\r\nlocation: http://b/login");
-    let (a, b) =
-        (network.serve("a", &[foreign, STORED, foreign, foreign]).await, network.serve("b", &[STORED]).await);
+    let a = network.serve("a", &[foreign, STORED, foreign, foreign]).await;
+    let b = network.serve("b", &[STORED]).await;
     let stream = stream(network.client().token("secret"));
     stream.append("forwarded").await.unwrap();
     assert!(a.all()[1].contains("headwater-follow-redirects: 0"));
@@ -98,7 +99,8 @@ async fn each_configured_node_is_tried_before_giving_up() {
     let network = Network::new();
     network.serve("b", &[STORED]).await;
     let refused = || Client::builder("b:81").env(network.env());
-    let (env, alone) = (network.env(), stream(refused()));
+    let env = network.env();
+    let alone = stream(refused());
     let error = env.timeout(Duration::from_secs(1), alone.append("x")).await.unwrap().unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unreachable);
     stream(refused().node("b")).append("x").await.unwrap();
@@ -135,7 +137,8 @@ async fn a_tail_discards_a_broken_response_and_resumes_at_its_offset() {
         "200 OK\r\nstream-next-offset: 5\r\nstream-closed: true\r\n\r\ne",
     ];
     let requests = network.serve("a", &script).await;
-    let (mut tail, mut data) = (stream(network.client()).tail(NOW).await.unwrap(), Vec::new());
+    let mut tail = stream(network.client()).tail(NOW).await.unwrap();
+    let mut data = Vec::new();
     while let Some(chunk) = tail.next().await.unwrap() {
         data.extend_from_slice(&chunk.data);
     }
@@ -152,8 +155,8 @@ async fn a_producer_repeats_a_batch_unchanged_and_respects_retry_after() {
     let duplicate = "204 X\r\nstream-next-offset: 1\r\nproducer-seq: 0";
     let script = [BREAK, "429 X\r\nretry-after: 70", "503 X\r\nretry-after: 50", "502 X", duplicate, STORED];
     let requests = network.serve("a", &script).await;
-    let (clock, producer) =
-        (network.env().clock, stream(network.client()).named_producer("p", 3).await.unwrap());
+    let clock = network.env().clock;
+    let producer = stream(network.client()).named_producer("p", 3).await.unwrap();
     let start = clock.monotonic();
     for record in ["a", "b", "c", "d"] {
         producer.send(record).await.unwrap();
@@ -175,7 +178,8 @@ async fn stalled_producer_blocks_callers_and_then_fails() {
     network.serve("a", &[STORED]).await;
     let client = network.client().reconnect_timeout(Duration::from_secs(5));
     let producer = stream(client).producer().await.unwrap();
-    let (record, mut accepted) = (vec![b'x'; 300 << 10], 0);
+    let record = vec![b'x'; 300 << 10];
+    let mut accepted = 0;
     while producer.send(&record).await.is_ok() {
         accepted += 1;
     }

@@ -84,7 +84,8 @@ fn explain(error: &legacy::Error, is_plain: bool) -> Error {
 
 /// The error of a broken connection, with the whole chain of causes.
 pub fn interrupted(error: &dyn std::error::Error) -> Error {
-    let (mut message, mut source) = (error.to_string(), error.source());
+    let mut message = error.to_string();
+    let mut source = error.source();
     while let Some(cause) = source {
         message = format!("{message}: {cause}");
         source = cause.source();

@@ -11,7 +11,8 @@ use tokio::task::JoinSet;
 
 /// Runs until cancelled.
 pub async fn run(controller: Arc<Controller>) {
-    let (mut rebalancer, mut transfers) = (Rebalancer::default(), JoinSet::new());
+    let mut rebalancer = Rebalancer::default();
+    let mut transfers = JoinSet::new();
     loop {
         controller.env.clock.sleep(Rebalancer::POLL_INTERVAL).await;
         let view = controller.metadata.view();

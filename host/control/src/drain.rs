@@ -80,8 +80,9 @@ fn is_stopping(view: &View, node: NodeId) -> bool {
 pub(crate) async fn round(controller: &Arc<Controller>, node: NodeId) -> bool {
     let Ok(traffic) = controller.traffic(&controller.metadata.view()).await else { return false };
     let _exclusive = controller.movement.draining.write().await;
-    let (view, refusals, clock) =
-        (controller.metadata.view(), &controller.movement.refusals, &controller.env.clock);
+    let view = controller.metadata.view();
+    let refusals = &controller.movement.refusals;
+    let clock = &controller.env.clock;
     let capacity = MAX_CONCURRENT_TRANSFERS.saturating_sub(view.leaving(node).count());
     let mut streams = Vec::new();
     refusals.send_modify(|refusals| streams = refusals.next_round(&view, node, clock.monotonic()));

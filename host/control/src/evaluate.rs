@@ -59,7 +59,8 @@ impl Controller {
         view: &Arc<View>,
         work: impl FnOnce(&View, &dyn Placement) -> T + Send + 'static,
     ) -> Result<T, EvaluateError> {
-        let (view, policies) = (view.clone(), self.policies.clone());
+        let view = view.clone();
+        let policies = self.policies.clone();
         if !Planner(&policies).is_ready(&view) {
             return Err(EvaluateError::NotCompiled);
         }

@@ -103,7 +103,8 @@ struct Executor {
 
 impl Executor {
     fn tick(&mut self) {
-        let (view, now) = (self.controller.metadata.view(), self.controller.env.clock.monotonic());
+        let view = self.controller.metadata.view();
+        let now = self.controller.env.clock.monotonic();
         let unrecovered: BTreeSet<Session> = view.unrecovered().map(|ended| ended.session).collect();
         self.retired_at.retain(|session, _| unrecovered.contains(session));
         for session in unrecovered {
@@ -124,7 +125,8 @@ impl Executor {
         self.waits.retain(|_, until| *until > now);
         for action in plan(&facts) {
             if !self.waits.contains_key(&action) && self.busy.insert(action) {
-                let (controller, streams) = (self.controller.clone(), self.streams.clone());
+                let controller = self.controller.clone();
+                let streams = self.streams.clone();
                 self.tasks.spawn(async move {
                     (action, catch_panic(perform(&controller, &streams, action)).await)
                 });

@@ -12,8 +12,10 @@ pub fn measure(
     owners: impl Iterator<Item = (StreamId, NodeId)>,
     moves: u64,
 ) -> Figures {
-    let (mut streams, mut costs) = (BTreeMap::<NodeId, f64>::new(), BTreeMap::<NodeId, f64>::new());
-    let (mut appends, mut forwarded) = (0.0, 0.0);
+    let mut streams = BTreeMap::<NodeId, f64>::new();
+    let mut costs = BTreeMap::<NodeId, f64>::new();
+    let mut appends = 0.0;
+    let mut forwarded = 0.0;
     for (stream, owner) in owners {
         *streams.entry(owner).or_default() += 1.0;
         if let Some(traffic) = traffic.streams.get(&stream) {
@@ -32,7 +34,9 @@ pub fn measure(
 
 /// How far the highest load per slot is above the mean of the nodes that accept streams.
 fn imbalance(view: &View, loads: &BTreeMap<NodeId, f64>) -> f64 {
-    let (mut total, mut slots, mut highest) = (0.0, 0.0, 0.0_f64);
+    let mut total = 0.0;
+    let mut slots = 0.0;
+    let mut highest = 0.0_f64;
     for node in view.registered_nodes().filter(|node| node.takes_streams()) {
         let load = loads.get(&node.id).copied().unwrap_or(0.0);
         total += load;
@@ -60,7 +64,8 @@ mod tests {
         };
         let streams =
             (1..).map(StreamId).zip([through(1, 30.0), through(1, 10.0), through(3, 40.0)]).collect();
-        let (view, traffic) = (cluster.state.view(), ClusterTraffic { streams, ..ClusterTraffic::default() });
+        let view = cluster.state.view();
+        let traffic = ClusterTraffic { streams, ..ClusterTraffic::default() };
         assert_eq!(
             measure(&view, &traffic, owners(), 7),
             Figures { imbalance: 2.0, forwarded: Some(0.125), moves: 7 }

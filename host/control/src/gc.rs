@@ -53,7 +53,8 @@ impl Waiting {
 /// Collects garbage until cancelled.
 pub async fn run(controller: Arc<Controller>) {
     let Controller { env, metadata, movement, .. } = &*controller;
-    let (mut waiting, outages) = (Waiting::default(), &movement.collection);
+    let mut waiting = Waiting::default();
+    let outages = &movement.collection;
     loop {
         env.clock.sleep(INTERVAL).await;
         if !metadata.status().is_leader {
@@ -74,7 +75,8 @@ pub async fn run(controller: Arc<Controller>) {
 /// Relocates sparse objects and cuts the runs of forked streams, until cancelled. Runs separately from deletion,
 /// because it may wait for space that deletion frees.
 pub async fn relocate(controller: Arc<Controller>, streams: Streams) {
-    let (mut lost, mut next_source) = (LostObjects::default(), StreamId::default());
+    let mut lost = LostObjects::default();
+    let mut next_source = StreamId::default();
     loop {
         controller.env.clock.sleep(GRACE_PERIOD).await;
         if controller.metadata.status().is_leader {

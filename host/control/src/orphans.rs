@@ -22,7 +22,9 @@ const WAL_STORE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Collects while this node is the leader, until cancelled.
 pub async fn run(controller: Arc<Controller>) {
     let mut sessions = Sessions::default();
-    let (mut probes, mut wal_probes, mut probed) = (BTreeSet::new(), BTreeSet::new(), Duration::ZERO);
+    let mut probes = BTreeSet::new();
+    let mut wal_probes = BTreeSet::new();
+    let mut probed = Duration::ZERO;
     loop {
         controller.env.clock.sleep(INTERVAL).await;
         if !controller.metadata.status().is_leader {
@@ -96,7 +98,8 @@ pub async fn delete_orphans(controller: &Controller, session: Session) -> bool {
         // Without a record there is no proof that a WAL was replayed.
         None => true,
     };
-    let (main, after) = (&controller.stores.main, listed_up_to(&view, session));
+    let main = &controller.stores.main;
+    let after = listed_up_to(&view, session);
     let listed = store::orphans_after(main, session, after, |object| view.accounts_for(object)).await;
     let outage = &controller.movement.collection.listing;
     match &listed {

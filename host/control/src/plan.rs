@@ -95,7 +95,8 @@ fn recovery_delay(facts: &Facts<'_>, ended: &Retired) -> Option<Duration> {
 
 /// Actions for open streams with a pending transfer.
 fn outgoing_transfers<'a>(facts: &'a Facts<'_>) -> impl Iterator<Item = Action> + 'a {
-    let (view, me) = (facts.view, facts.me);
+    let view = facts.view;
+    let me = facts.me;
     view.leaving(me.node).filter_map(|id| view.stream(id)).filter_map(move |stream| {
         let target = stream.transfer.filter(|_| stream.ownership == Ownership::Opened(me))?.target;
         // The target may have stopped accepting streams since the transfer was proposed.
@@ -106,7 +107,8 @@ fn outgoing_transfers<'a>(facts: &'a Facts<'_>) -> impl Iterator<Item = Action> 
 
 /// Actions for a draining node, if another node can accept its streams.
 fn drain_actions(facts: &Facts<'_>) -> Vec<Action> {
-    let (view, me) = (facts.view, facts.me);
+    let view = facts.view;
+    let me = facts.me;
     if !view.gives_away(me.node) {
         return Vec::new();
     }

@@ -90,7 +90,8 @@ fn recovery_priority_expires_despite_restarts() {
     // The node gets the same time for a session that was just retired.
     let view = cluster.state.view();
     let known_for = BTreeMap::from([(session(3, 10), Duration::from_secs(9))]);
-    let (held, arrived) = (lock(1), BTreeSet::new());
+    let held = lock(1);
+    let arrived = BTreeSet::new();
     let facts =
         Facts { view: &view, me: session(1, 10), lock: &held, known_for: &known_for, arrived: &arrived };
     assert!(plan(&facts).iter().all(|action| !matches!(action, Action::Disown(of) if *of == session(3, 20))));
@@ -99,7 +100,8 @@ fn recovery_priority_expires_despite_restarts() {
 #[test]
 fn only_the_source_performs_a_transfer() {
     let mut cluster = three();
-    let (n1, n2) = (session(1, 10), session(2, 10));
+    let n1 = session(1, 10);
+    let n2 = session(2, 10);
     let stream = cluster.open_stream(n1, "/a");
     cluster.open_stream(n1, "/b");
     let transfer = Command::Transfer { stream, epoch: StreamEpoch(1), target: NodeId(2) };
@@ -153,8 +155,10 @@ fn transfer_to_a_non_candidate_is_cancelled() {
 #[test]
 fn target_opens_a_released_stream() {
     let cluster = three();
-    let (view, arrived) = (cluster.state.view(), BTreeSet::from([StreamId(7)]));
-    let (me, known_for) = (session(1, 10), BTreeMap::new());
+    let view = cluster.state.view();
+    let arrived = BTreeSet::from([StreamId(7)]);
+    let me = session(1, 10);
+    let known_for = BTreeMap::new();
     let facts = Facts { view: &view, me, lock: &lock(1), known_for: &known_for, arrived: &arrived };
     assert_eq!(plan(&facts), [Action::PreOpen(StreamId(7))]);
 }

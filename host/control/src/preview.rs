@@ -42,7 +42,8 @@ pub async fn plan(
 ) -> Result<Preview, PlanError> {
     let lock = ONE_AT_A_TIME.lock().await;
     let traffic = controller.peers.traffic().await;
-    let (view, policies) = (controller.metadata.view(), controller.policies.clone());
+    let view = controller.metadata.view();
+    let policies = controller.policies.clone();
     let busy = match view.policy(policy) {
         Some(policy) if policy.needs.load => controller.peers.busiest().await,
         _ => BTreeMap::new(),

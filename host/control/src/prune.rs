@@ -43,7 +43,8 @@ pub async fn run(controller: Arc<Controller>) {
 /// Deletes the addresses of departed nodes, which each starting node would read and try. `done` identifies
 /// the nodes that need no further attempt by their last sessions.
 async fn unpublish_departed(controller: &Controller, done: &mut BTreeSet<Session>) {
-    let (view, present) = (controller.metadata.view(), controller.metadata.present_nodes());
+    let view = controller.metadata.view();
+    let present = controller.metadata.present_nodes();
     let departed = view.nodes().filter(|node| !present.contains(&node.id));
     let departed = BTreeSet::from_iter(departed.map(|node| Session { node: node.id, epoch: node.highest }));
     if departed.is_subset(done) {
@@ -63,7 +64,8 @@ async fn unpublish_departed(controller: &Controller, done: &mut BTreeSet<Session
 
 /// Prunes one batch of sessions that are past their grace period and have no garbage in the store.
 async fn prune(controller: &Controller, since: &mut BTreeMap<Session, Duration>) {
-    let (view, now) = (controller.metadata.view(), controller.env.clock.monotonic());
+    let view = controller.metadata.view();
+    let now = controller.env.clock.monotonic();
     let prunable = view.all_retired().filter(|ended| view.is_prunable(ended)).map(|ended| ended.session);
     *since = prunable.map(|session| (session, since.get(&session).copied().unwrap_or(now))).collect();
     let now_ms = controller.env.now_ms();

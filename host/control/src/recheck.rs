@@ -28,7 +28,9 @@ pub async fn transfers(controller: Arc<Controller>) {
         let unchecked: Vec<_> =
             pending.filter(|(stream, target)| !view.is_approved(stream.id, *target)).collect();
         for (stream, target) in unchecked {
-            let (name, id, epoch) = (stream.name.clone(), stream.id, stream.epoch);
+            let name = stream.name.clone();
+            let id = stream.id;
+            let epoch = stream.epoch;
             let check =
                 controller.evaluate(&view, move |view, placement| view.permits(placement, &stream, target));
             let Ok(Err(reason)) = check.await else { continue };
@@ -48,7 +50,8 @@ pub async fn transfers(controller: Arc<Controller>) {
 /// Places refused streams once the policy accepts a node. Runs until cancelled.
 pub async fn refusals(controller: Arc<Controller>, me: NodeId) {
     let Controller { env, metadata, .. } = &*controller;
-    let (mut tried, mut retry_at) = (Topology::default(), Duration::ZERO);
+    let mut tried = Topology::default();
+    let mut retry_at = Duration::ZERO;
     loop {
         env.clock.sleep(POLL_INTERVAL).await;
         let view = metadata.view();
@@ -70,7 +73,8 @@ pub async fn refusals(controller: Arc<Controller>, me: NodeId) {
 /// Calls the policy locally first, so that a lasting refusal adds nothing to the log. Returns false on failure.
 async fn place(controller: &Controller, me: NodeId, refused: &[StreamId]) -> bool {
     for batch in refused.chunks(BATCH_SIZE) {
-        let (view, mut batch) = (controller.metadata.view(), batch.to_vec());
+        let view = controller.metadata.view();
+        let mut batch = batch.to_vec();
         let accepted = controller.evaluate(&view, move |view, placement| {
             let candidates = view.choices();
             batch.retain(|id| {

@@ -61,7 +61,8 @@ async fn advances_elsewhere(controller: &Controller, me: Session, session: Sessi
 /// Ends this node's session if it was evicted while the node is cut off from its peers. Only the store tells that
 /// from a loss of the quorum, during which the node must go on serving.
 pub async fn watch_for_seal(controller: Arc<Controller>, streams: Streams) {
-    let (lease, mut had_lease) = (controller.metadata.lease(), true);
+    let lease = controller.metadata.lease();
+    let mut had_lease = true;
     loop {
         controller.env.clock.sleep(SEAL_INTERVAL).await;
         let has_lease = lease.holds(streams.session());

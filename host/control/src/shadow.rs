@@ -21,8 +21,9 @@ pub async fn run(controller: Arc<Controller>) {
             delay = MIN_DELAY * 10;
             continue;
         }
-        let (policies, view, began) =
-            (controller.policies.clone(), controller.metadata.view(), clock.monotonic());
+        let policies = controller.policies.clone();
+        let view = controller.metadata.view();
+        let began = clock.monotonic();
         let ticking = clock.clone();
         let time = move || ticking.monotonic().saturating_sub(began) < TIME_SLICE;
         let evaluation = controller

@@ -18,7 +18,8 @@ pub async fn run(controller: Arc<Controller>) {
     let mut cache = Cache::default();
     loop {
         env.clock.sleep(INTERVAL).await;
-        let (view, now) = (metadata.view(), env.clock.monotonic());
+        let view = metadata.view();
+        let now = env.clock.monotonic();
         if !view.is_enforced() || !metadata.status().is_leader {
             cache = Cache::default();
             movement.balance.lock().violations = None;

@@ -83,7 +83,8 @@ fn checksum(page: u64, bytes: &[u8]) -> Checksum {
 
 /// The offsets of a page and of its checksum.
 fn locate(page: u64) -> (u64, u64) {
-    let (group, index) = (page / GROUP_PAGES, page % GROUP_PAGES);
+    let group = page / GROUP_PAGES;
+    let index = page % GROUP_PAGES;
     let start = GROUPS_OFFSET + group * (GROUP_PAGES + 1) * PAGE;
     (start + (index + 1) * PAGE, start + index * CHECKSUM)
 }
@@ -135,7 +136,8 @@ impl Pages {
 
     fn read_pages(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         for (first, range) in parts(offset, out.len())? {
-            let (bytes, (at, checksums_at)) = (&mut out[range], locate(first));
+            let bytes = &mut out[range];
+            let (at, checksums_at) = locate(first);
             let mut stored = vec![0; bytes.len() / PAGE as usize * CHECKSUM as usize];
             self.file.read_in_place(at, bytes)?;
             self.file.read_in_place(checksums_at, &mut stored)?;
@@ -211,7 +213,8 @@ impl redb::StorageBackend for Pages {
             return Ok(());
         }
         for (first, range) in parts(offset, data.len())? {
-            let (bytes, (at, checksums_at)) = (&data[range], locate(first));
+            let bytes = &data[range];
+            let (at, checksums_at) = locate(first);
             let pages = (first..).zip(bytes.chunks(PAGE as usize));
             let checksums = Vec::from_iter(pages.map(|(page, bytes)| checksum(page, bytes)));
             self.file.write_at(at, bytes)?;
@@ -234,8 +237,8 @@ mod tests {
     fn a_page_whose_write_was_lost_with_its_checksum_is_not_returned() {
         let world = World::new(1);
         let file = world.env("n1").disk.open("/engine".as_ref(), true).unwrap();
-        let (pages, mut page) =
-            (Pages::create(file.into(), Arc::default(), Arc::default()), [1; PAGE as usize]);
+        let pages = Pages::create(file.into(), Arc::default(), Arc::default());
+        let mut page = [1; PAGE as usize];
         pages.write(PAGE, &page).unwrap();
         pages.read(PAGE, &mut page).unwrap();
         world.disk("n1").lose_writes("engine", [true, true]);

@@ -29,7 +29,8 @@ pub struct HistogramSnapshot {
 impl Histogram {
     /// The inclusive upper bounds of the buckets, in ascending order.
     pub const BOUNDS: [Duration; BOUNDS_MICROS.len()] = {
-        let (mut bounds, mut at) = ([Duration::ZERO; BOUNDS_MICROS.len()], 0);
+        let mut bounds = [Duration::ZERO; BOUNDS_MICROS.len()];
+        let mut at = 0;
         while at < bounds.len() {
             bounds[at] = Duration::from_micros(BOUNDS_MICROS[at]);
             at += 1;
@@ -69,7 +70,8 @@ mod tests {
     fn a_bucket_includes_its_upper_bound() {
         assert!(Histogram::BOUNDS.is_sorted());
         for (at, bound) in Histogram::BOUNDS.into_iter().enumerate() {
-            let (histogram, above) = (Histogram::default(), bound + Duration::from_nanos(1));
+            let histogram = Histogram::default();
+            let above = bound + Duration::from_nanos(1);
             histogram.observe(bound);
             histogram.observe(above);
             let snapshot = histogram.snapshot();

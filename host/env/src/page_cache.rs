@@ -52,7 +52,8 @@ impl Env {
         if filled == buffer.as_mut().len() {
             return Ok(buffer);
         }
-        let (file, offset) = (file.clone(), offset + filled as u64);
+        let file = file.clone();
+        let offset = offset + filled as u64;
         self.blocking(move || file.read_exact_at(&mut buffer.as_mut()[filled..], offset).map(|()| buffer))
             .await
     }

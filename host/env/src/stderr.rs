@@ -113,7 +113,8 @@ mod tests {
 
     #[test]
     fn counts_dropped_lines_and_resumes() {
-        let (queue, mut output) = (Queue::new(), Vec::new());
+        let queue = Queue::new();
+        let mut output = Vec::new();
         queue.push(&vec![b'x'; MAX_QUEUED_BYTES - 2]);
         queue.push(b"a\n");
         queue.push(b"b\n");

@@ -103,7 +103,8 @@ mod tests {
 
     #[test]
     fn polls_only_after_wake_or_task_change() {
-        let ((first, first_waker), (second, second_waker)) = (task(), task());
+        let (first, first_waker) = task();
+        let (second, second_waker) = task();
         let polls = RefCell::new(Vec::new());
         let mut relay = Relay::new(poll_fn(|context| {
             polls.borrow_mut().push(context.waker().clone());
@@ -125,7 +126,8 @@ mod tests {
     #[test]
     fn absorbs_one_self_wake_and_yields_on_more() {
         for (self_wakes, task_wakes) in [(1, 0), (2, 1)] {
-            let ((task, waker), mut polls) = (task(), 0);
+            let (task, waker) = task();
+            let mut polls = 0;
             let mut relay = Relay::new(poll_fn(|context| {
                 polls += 1;
                 if polls <= self_wakes {

@@ -90,7 +90,8 @@ impl Shared {
     ) -> Result<AdmittedReader, Problem> {
         // First, so that a refused reader displaces nobody.
         let _quota = input.accounts().admit_reader()?;
-        let (shares, connection) = (&self.admission.shares, input.connection);
+        let shares = &self.admission.shares;
+        let connection = input.connection;
         let holder = credential.map(|credential| credential.grant.holder());
         let crowded = connection.and_then(|connection| self.crowded(connection));
         if let Some(limit) = self.reader_limit().or(crowded) {
@@ -144,7 +145,8 @@ impl Shared {
 
     /// The limit whose room for writers `connection` takes, if any. One with a live reader was admitted below it.
     pub fn crowded(&self, connection: &ClientConnection) -> Option<Limit> {
-        let (open, max) = (self.counters.connections.load(Relaxed), self.settings.max_connections);
+        let open = self.counters.connections.load(Relaxed);
+        let max = self.settings.max_connections;
         if connection.has_reader.load(Relaxed) {
             None
         } else if open > (max - (max / 4).min(MAX_RESERVED)) as u64 {
@@ -155,7 +157,8 @@ impl Shared {
     }
 
     pub fn overload(&self) -> Overload {
-        let (admission, now) = (&self.admission, self.env.clock.monotonic());
+        let admission = &self.admission;
+        let now = self.env.clock.monotonic();
         Overload {
             readers: admission.refused_reader.recent(now),
             connections: admission.refused_connection.recent(now),

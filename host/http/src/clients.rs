@@ -54,8 +54,8 @@ mod tests {
 
     #[test]
     fn only_clients_that_cannot_follow_are_recognized() {
-        let (bytes, json) =
-            (("content-type", "application/octet-stream"), ("content-type", "application/json"));
+        let bytes = ("content-type", "application/octet-stream");
+        let json = ("content-type", "application/json");
         let agent = |name| ("user-agent", name);
         let follows = ("headwater-follow-redirects", "1");
         let fetch = ("sec-fetch-mode", "cors");

@@ -487,7 +487,8 @@ impl From<PeerError> for Problem {
 
 #[test]
 fn peer_addresses_are_not_shown_to_clients() {
-    let (peer, why) = (|| "10.1.2.3:4637".to_owned(), || "cannot connect to 10.1.2.3:4637".to_owned());
+    let peer = || "10.1.2.3:4637".to_owned();
+    let why = || "cannot connect to 10.1.2.3:4637".to_owned();
     for (error, status) in [
         (PeerError::NotSent { peer: peer(), why: why() }, 503),
         (PeerError::Refused { peer: peer(), why: why() }, 503),

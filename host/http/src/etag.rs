@@ -52,7 +52,9 @@ fn end_of(tag: &[u8], lineage: &Lineage) -> Option<Position> {
         return token.position(lineage).ok();
     }
     let mut numbers = opaque.split(':').map_while(|field| field.parse::<u64>().ok());
-    let (issuer, _start, end) = (numbers.next()?, numbers.next()?, numbers.next()?);
+    let issuer = numbers.next()?;
+    let _start = numbers.next()?;
+    let end = numbers.next()?;
     (issuer == lineage.tag()).then_some(Position(end))
 }
 

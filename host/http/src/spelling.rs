@@ -29,7 +29,8 @@ fn is_ambiguous(path: &str) -> bool {
 pub fn redirect_target<'u>(view: &View, uri: &'u Uri) -> Option<Cow<'u, str>> {
     let escape = |text| Cow::from(utf8_percent_encode(text, CONTROLS));
     let target = uri.path_and_query().map_or("/", |target| target.as_str());
-    let (sent, escaped) = (uri.path(), escape(uri.path()));
+    let sent = uri.path();
+    let escaped = escape(uri.path());
     // Deleting an ambiguous stream depends on the exact spelling.
     let is_ambiguous = || view.stream_by_name(sent).is_some_and(|stream| view.is_ambiguous(stream.id));
     (escaped == sent || (view.is_same_name(sent, &escaped) && !is_ambiguous())).then(|| escape(target))

@@ -28,7 +28,8 @@ impl Target {
     /// Describes a stream of `view`.
     pub fn of(view: &View, stream: &Stream) -> Target {
         let lineage = Lineage::of(view, stream);
-        let (name, content_type) = (stream.name.clone(), stream.content_type.clone());
+        let name = stream.name.clone();
+        let content_type = stream.content_type.clone();
         Target { id: stream.id, name, lineage, content_type, index: view.index() }
     }
 }

@@ -95,8 +95,10 @@ fn prepared() -> State {
 }
 
 fn commands() -> Vec<(&'static str, Vec<Command>)> {
-    let (open, registered) = (StreamId(5_000), StreamId(15_000));
-    let (first, zero) = (StreamEpoch(1), StreamEpoch(0));
+    let open = StreamId(5_000);
+    let registered = StreamId(15_000);
+    let first = StreamEpoch(1);
+    let zero = StreamEpoch(0);
     let three = Session { node: NodeId(3), epoch: Epoch(100) };
     let transfer = Command::Transfer { stream: open, epoch: first, target: NodeId(2) };
     let put = Command::PutPolicy {
@@ -133,7 +135,8 @@ fn long_streams(c: &mut Criterion) {
     const RUNS: u64 = 1_000_000;
     let mut state = prepared();
     state.apply(state.index() + 1, &Entry::Upgrade(version::LATEST), &Native);
-    let (long, epoch) = (StreamId(1), StreamEpoch(1));
+    let long = StreamId(1);
+    let epoch = StreamEpoch(1);
     for chunk in Vec::from_iter(100..RUNS).chunks(1_000) {
         apply(&mut state, chunk.iter().map(|n| commit(1..2, *n, n + 1)).collect());
     }

@@ -47,7 +47,8 @@ pub(crate) fn normalize_escapes(path: &str) -> Cow<'_, str> {
     if path.bytes().all(is_literal) {
         return path.into();
     }
-    let (mut normalized, mut rest) = (String::with_capacity(path.len()), path.as_bytes());
+    let mut normalized = String::with_capacity(path.len());
+    let mut rest = path.as_bytes();
     while let Some(&first) = rest.first() {
         let (byte, literal, length) = match leading_escape(rest) {
             Some(byte) => (byte, is_unreserved(byte), 3),

@@ -123,7 +123,8 @@ impl State {
 
     /// Drops the runs that lie within any of the spans, as far as one command may.
     pub(crate) fn drop_runs_within(&mut self, id: StreamId, spans: Vec<Range<Position>>) {
-        let (limit, mut dropped) = (self.max_dropped_runs(), Vec::new());
+        let limit = self.max_dropped_runs();
+        let mut dropped = Vec::new();
         self.modify_stream(id, |stream| {
             for span in spans {
                 dropped.extend(stream.runs.splice(span, limit - dropped.len(), &[]));

@@ -199,7 +199,9 @@ mod tests {
 
     #[test]
     fn sums_are_order_independent() {
-        let (a, b, c) = (hash("t", &1u8), hash("t", &2u8), hash("u", &1u8));
+        let a = hash("t", &1u8);
+        let b = hash("t", &2u8);
+        let c = hash("u", &1u8);
         assert_ne!(a, c, "the tag affects the hash");
         let mut one = Sum::default();
         [a, b, c].into_iter().for_each(|h| one.add(h));

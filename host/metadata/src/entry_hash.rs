@@ -65,7 +65,8 @@ fn hash_progress(session: Session, progress: &Progress) -> Sums {
     let Progress { trim, number, last } = progress;
     let entry = last.as_ref().map(|last| last.entry);
     let answers = last.iter().flat_map(|last| last.answers.iter().enumerate());
-    let (mut fencing, mut placement) = (Vec::new(), Vec::new());
+    let mut fencing = Vec::new();
+    let mut placement = Vec::new();
     for (index, answer) in answers {
         match answer {
             CachedOutcome::Fencing(outcome) => fencing.push((index, outcome)),

@@ -166,7 +166,8 @@ impl State {
         after: Option<Arc<str>>,
         order: Order,
     ) -> impl Iterator<Item = StreamId> {
-        let (names, mut others) = (&self.derived.names, BTreeMap::new());
+        let names = &self.derived.names;
+        let mut others = BTreeMap::new();
         if !self.is_exact_prefix(&prefix) {
             let canonical: Arc<str> = canonical_prefix(&prefix).into();
             let exact = (canonical != prefix).then(|| names.with_prefix(&prefix, after.clone(), order));

@@ -124,7 +124,9 @@ impl State {
 
     /// A stream's retained data in position order: inherited ranges first, then its own.
     fn pieces<'a>(&'a self, stream: &'a Stream) -> impl Iterator<Item = Piece> + 'a {
-        let (mut parts, mut part, mut to) = (Vec::new(), Some(stream), stream.end);
+        let mut parts = Vec::new();
+        let mut part = Some(stream);
+        let mut to = stream.end;
         while let Some(it) = part.filter(|_| stream.start < to) {
             let own = it.fork.map_or(Position(0), |fork| fork.at);
             parts.push((&it.runs, own.max(stream.start), to));

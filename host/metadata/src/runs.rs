@@ -236,7 +236,8 @@ impl Runs {
 
     /// The index of the run that contains `position`, or the number of runs if none does.
     pub fn index_of(&self, position: Position) -> usize {
-        let (mut low, mut high) = (0, self.len());
+        let mut low = 0;
+        let mut high = self.len();
         while low < high {
             let middle = low.midpoint(high);
             if self.get(middle).is_some_and(|run| run.end <= position) {

@@ -314,7 +314,8 @@ impl State {
 
     /// Adds a stream that already has an id, as when loading a snapshot. The caller must add its name.
     pub(crate) fn restore_stream(&mut self, stream: Stream) {
-        let (id, derived) = (stream.id, &mut self.derived);
+        let id = stream.id;
+        let derived = &mut self.derived;
         derived.forks.rekey(None, stream.fork.map(|fork| (fork.source, id)));
         derived.index_ownership(&stream);
         derived.expiring(id, None, expires_at(&stream));
@@ -332,7 +333,8 @@ impl State {
     ) -> Option<R> {
         let retention = self.limits(id);
         let (result, was_unattended, is_unattended) = self.streams.modify(id, |stream| {
-            let (old_usage, old_trim) = (Usage::of(stream), TrimEntry::of(stream, retention));
+            let old_usage = Usage::of(stream);
+            let old_trim = TrimEntry::of(stream, retention);
             let was_trimmed = has_trimmed_run(stream);
             let was_unattended = is_unattended(stream);
             let result = change(stream);

@@ -207,7 +207,8 @@ impl State {
         prefix: &str,
         from: &str,
     ) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
-        let (names, parent) = (&self.derived.names, format!("{prefix}/"));
+        let names = &self.derived.names;
+        let parent = format!("{prefix}/");
         let names_from = move |first: &str| names.stored.range(Arc::<str>::from(first)..);
         let mut rest = names_from(from.max(&parent));
         std::iter::from_fn(move || {
@@ -249,7 +250,8 @@ impl State {
 
     /// The prefixes with a quota that cover a canonical name, shortest first. All of them apply.
     pub fn quotas_for<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a str, Quota)> {
-        let (table, mut each) = (self.quotas.map(), None);
+        let table = self.quotas.map();
+        let mut each = None;
         let prefixes = name.match_indices('/').map(|(at, _)| &name[..at]).chain([name]);
         prefixes.take_while(|_| !table.is_empty()).filter_map(move |prefix| {
             let quotas = table.get(prefix).copied().unwrap_or_default();

@@ -215,7 +215,8 @@ impl PeerClient {
     }
 
     async fn broadcast<T: DeserializeOwned>(&self, rpc: Rpc, local: impl Fn() -> Option<T>) -> PerNode<T> {
-        let (view, local) = (self.metadata.view(), &local);
+        let view = self.metadata.view();
+        let local = &local;
         let nodes = view.sessions().map(|live| live.session.node);
         let calls = nodes.map(|node| async move { (node, self.call(node, rpc, async { local() }).await) });
         join_all(calls).await.into_iter().collect()

@@ -115,7 +115,8 @@ impl PageRequest {
                 messages: Vec::new(),
             });
         }
-        let (unit, limit) = (Unit::of(&info.content_type), u64::from(self.limit));
+        let unit = Unit::of(&info.content_type);
+        let limit = u64::from(self.limit);
         let retained = |position: Position| position.max(info.start);
         let end = self.before.map_or(info.tail, retained);
         let whole = Selection { before: Some(end), ..Selection::default() };
@@ -148,7 +149,9 @@ async fn split(
     extent: Extent,
 ) -> Result<(Vec<PageMessage>, Position), StreamError> {
     let at = |start| PageMessage { start, ..PageMessage::default() };
-    let (mut messages, mut message, mut next) = (Vec::new(), at(read.start), read.start);
+    let mut messages = Vec::new();
+    let mut message = at(read.start);
+    let mut next = read.start;
     let mut boundaries = Boundaries::default();
     while messages.len() < limit
         && let Some(mut piece) = read.body.try_next().await?

@@ -76,7 +76,8 @@ pub trait PeerService: Send + Sync + 'static {
 /// Serves the RPCs of other nodes with `service`, replacing any earlier one.
 pub fn register(transport: &Transport, service: Arc<dyn PeerService>, watermarks: Arc<Watermarks>) {
     transport.register(Service::Rpc, move |_, request| {
-        let (service, watermarks) = (service.clone(), watermarks.clone());
+        let service = service.clone();
+        let watermarks = watermarks.clone();
         Box::pin(async move { serve(&*service, &watermarks, request).await })
     });
 }

@@ -52,7 +52,8 @@ struct Row {
 
 impl ClusterTraffic {
     pub(crate) fn combine(view: &View, reports: PerNode<Vec<(FlowKey, Flow)>>) -> ClusterTraffic {
-        let (mut rows, mut reporters) = (Vec::new(), BTreeSet::new());
+        let mut rows = Vec::new();
+        let mut reporters = BTreeSet::new();
         for (node, flows) in reports {
             let Ok(flows) = flows else { continue };
             reporters.insert(node);
@@ -96,7 +97,8 @@ fn attribute(rows: &[Row], reporters: &BTreeSet<NodeId>) -> Option<Traffic> {
             bytes: sum(is_lost, |flow| flow.bytes),
             readers: sum(false, |flow| flow.readers as f32),
         };
-        let (appends, bytes) = (sum(true, |flow| flow.appends), sum(true, |flow| flow.bytes));
+        let appends = sum(true, |flow| flow.appends);
+        let bytes = sum(true, |flow| flow.bytes);
         let reads = sum(true, |flow| flow.reads);
         let append_share = share(appends, served.appends);
         // A redirected body may have no announced length.

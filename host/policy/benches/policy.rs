@@ -18,7 +18,8 @@ fn policies() -> Policies {
 
 fn route(c: &mut Criterion) {
     let policies = policies();
-    let (here, owned) = (NodeId(1), Ownership::Opened(NodeId(2)));
+    let here = NodeId(1);
+    let owned = Ownership::Opened(NodeId(2));
     let mut group = c.benchmark_group("route");
     group.bench_function("component", |b| {
         b.iter(|| policies.route(black_box(here), Operation::Append, black_box(owned), |_| true))

@@ -229,7 +229,8 @@ fn validate_with(
     console: Option<Arc<Console>>,
     time: &dyn Fn() -> bool,
 ) -> Result<Checked, CheckFailure> {
-    let (strict, mut standard) = (load(code, budget, Limits::STRICT)?, load(code, budget, Limits::STANDARD)?);
+    let strict = load(code, budget, Limits::STRICT)?;
+    let mut standard = load(code, budget, Limits::STANDARD)?;
     standard.console = console;
     let description = describe(&strict)?;
     let (prepared, missing_config) = match config::prepare(&standard, config.unwrap_or(&Config::default())) {
@@ -237,8 +238,10 @@ fn validate_with(
         Err(ConfigError::Missing(message)) if config.is_none() => (Default::default(), Some(message)),
         result => (result.map_err(CheckError::from)?, None),
     };
-    let (exports, configurable) = (exports(&strict), strict.is_configurable());
-    let (strict, standard) = (strict.with(prepared.clone()), standard.with(prepared));
+    let exports = exports(&strict);
+    let configurable = strict.is_configurable();
+    let strict = strict.with(prepared.clone());
+    let standard = standard.with(prepared);
     let FuelUsed { place_fuel, route_fuel } = match missing_config {
         Some(_) => FuelUsed::default(),
         None => validation::run(&strict, &standard, nodes, description.needs, time)?,
@@ -299,7 +302,8 @@ fn load(code: &Code, budget: FuelBudget, limits: Limits) -> Result<Linked, Check
         Ok(_) => Ok(linked),
         Err(error) if is_host_error(&error) => Err(CheckError::Host(format!("{error:#}")).into()),
         Err(error) if error.is::<wasmtime::Trap>() => {
-            let (cause, fault) = (cause_of(&error).as_str(), Fault::new(&store, &error));
+            let cause = cause_of(&error).as_str();
+            let fault = Fault::new(&store, &error);
             let error = CheckError::Battery(format!("instantiation failed: {cause} ({fault})"));
             Err(CheckFailure { error, fault: Some(fault) })
         }

@@ -49,7 +49,8 @@ impl Call {
         let needs = state.asked_policy().map_or_else(Needs::default, |policy| policy.needs);
         // A planner names the owner as the proposer.
         let proposer = stream.transfer.map_or(proposer, |transfer| transfer.source);
-        let (mut subject, mut candidates) = (state.subject(needs, proposer, stream), state.choices());
+        let mut subject = state.subject(needs, proposer, stream);
+        let mut candidates = state.choices();
         if state.policy_settings().can_refuse {
             subject.name = canonical_name(&stream.name).into();
         }
@@ -62,7 +63,8 @@ impl Call {
             Trigger::Manual | Trigger::Forced => Trigger::Rebalance,
             other => other,
         };
-        let (policy, config) = (event.policy, state.policy_settings().config.clone());
+        let policy = event.policy;
+        let config = state.policy_settings().config.clone();
         Call {
             policy,
             config,

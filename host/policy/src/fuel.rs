@@ -57,7 +57,8 @@ impl FromStr for FuelBudget {
     type Err = String;
 
     fn from_str(text: &str) -> Result<FuelBudget, String> {
-        let (min, max) = (FuelBudget::STANDARD, FuelBudget::MAX);
+        let min = FuelBudget::STANDARD;
+        let max = FuelBudget::MAX;
         let budget = text.parse().ok().map(FuelBudget).filter(|budget| (min..=max).contains(budget));
         budget.ok_or_else(|| format!("the fuel budget must be a whole number from {min} to {max}"))
     }
@@ -78,10 +79,12 @@ fn split(component: &[u8]) -> Result<Parts<'_>, CheckError> {
 
 fn read_sections(component: &[u8]) -> Result<Parts<'_>, BinaryReaderError> {
     let mut reader = BinaryReader::new(component, 0);
-    let (mut others, mut budget) = (vec![reader.read_bytes(HEADER_BYTES)?], None);
+    let mut others = vec![reader.read_bytes(HEADER_BYTES)?];
+    let mut budget = None;
     while !reader.eof() {
         let start = reader.current_position();
-        let (id, mut section) = (reader.read_u8()?, reader.read_reader()?);
+        let id = reader.read_u8()?;
+        let mut section = reader.read_reader()?;
         if id == CUSTOM_SECTION_ID && section.read_unlimited_string()? == SECTION {
             budget = Some(section.read_bytes(section.bytes_remaining())?);
         } else {

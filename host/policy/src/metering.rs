@@ -18,7 +18,10 @@ const MAX_LISTED: u64 = 5_000;
 pub fn all_is_metered(component: &[u8]) -> Result<(), CheckError> {
     check_header(component)?;
     let unreadable = |error: BinaryReaderError| CheckError::Malformed(error.to_string());
-    let (mut depth, mut imports, mut found, mut listed) = (0, Vec::new(), None, 0);
+    let mut depth = 0;
+    let mut imports = Vec::new();
+    let mut found = None;
+    let mut listed = 0;
     for payload in Parser::new(0).parse_all(component) {
         match payload.map_err(unreadable)? {
             Payload::ComponentImportSection(section) if depth == 0 => {

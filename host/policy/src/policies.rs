@@ -120,7 +120,8 @@ pub(crate) struct PolicyEntry {
 
 impl PolicyEntry {
     fn new(digest: Digest, component: Bytes) -> PolicyEntry {
-        let (compiled, compiling) = (OnceLock::new(), Mutex::default());
+        let compiled = OnceLock::new();
+        let compiling = Mutex::default();
         PolicyEntry {
             digest,
             component,
@@ -354,8 +355,10 @@ impl Policies {
         let not_ready = |error: NotReady| CheckError::Host(error.to_string());
         let entry = self.find(digest).ok_or(NotReady::NotArrived(digest)).map_err(not_ready)?;
         let compiled = entry.ready().map_err(not_ready)?;
-        let (prepared, needs) = (compiled.prepare(config)?, describe(&compiled.routing)?.needs);
-        let (first, second) = (compiled.placement.with(prepared.clone()), compiled.routing.with(prepared));
+        let prepared = compiled.prepare(config)?;
+        let needs = describe(&compiled.routing)?.needs;
+        let first = compiled.placement.with(prepared.clone());
+        let second = compiled.routing.with(prepared);
         validation::run(&first, &second, nodes, needs, time).map(drop).map_err(CheckError::from)
     }
 
@@ -393,7 +396,8 @@ impl Policies {
             return;
         }
         let (input, scenario) = describe();
-        let (cause, message) = (fault.cause.as_str().to_owned(), fault.to_string());
+        let cause = fault.cause.as_str().to_owned();
+        let message = fault.to_string();
         log.record(Failure { policy, at_ms: self.options.clock.wall_ms(), cause, message, input, scenario });
     }
 

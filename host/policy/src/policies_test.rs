@@ -191,7 +191,8 @@ fn highest_id() -> Bytes {
 #[test]
 fn swap_under_load_succeeds_and_frees_code() {
     let policies = policies();
-    let (first, second) = (builtin().0, digest_of(&highest_id()));
+    let first = builtin().0;
+    let second = digest_of(&highest_id());
     policies.prepare(first, Bytes::from_static(builtin().1)).expect("compiles");
     policies.prepare(second, highest_id()).expect("compiles");
     policies.set_active(first).expect("ready");
@@ -274,7 +275,8 @@ fn checked_code_is_not_recompiled() {
 
 #[test]
 fn validation_stops_at_its_deadline() {
-    let (policies, left) = (policies(), std::cell::Cell::new(3));
+    let policies = policies();
+    let left = std::cell::Cell::new(3);
     let time = || {
         left.set(left.get() - 1);
         left.get() > 0

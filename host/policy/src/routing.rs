@@ -102,7 +102,8 @@ mod tests {
 
     #[test]
     fn native_rule_follows_ownership() {
-        let (here, other) = (NodeId(1), NodeId(2));
+        let here = NodeId(1);
+        let other = NodeId(2);
         let cases = [
             (Ownership::Unregistered, Decision::Here),
             (Ownership::Unplaced, Decision::Here),

@@ -218,8 +218,10 @@ impl Shadow {
     fn place(&self, placed: &Placed) -> Result<Option<(&'static str, Example)>, ()> {
         let Placed { state, stream, node, cause } = placed;
         let needs = state.policy(self.policy).map(|policy| policy.needs).unwrap_or_default();
-        let (subject, candidates) = (state.subject(needs, self.here, stream), state.candidates(needs));
-        let (previous, trigger) = (stream.ownership.last_node(), state.trigger_for(stream));
+        let subject = state.subject(needs, self.here, stream);
+        let candidates = state.candidates(needs);
+        let previous = stream.ownership.last_node();
+        let trigger = state.trigger_for(stream);
         let inputs = if state.version() >= V16 { self.placement.inputs() } else { Inputs::default() };
         let group = inputs.groups.then(|| context::group(&self.placement, Limits::STANDARD, &subject.name));
         let result = group.unwrap_or(Ok(None)).and_then(|group| {

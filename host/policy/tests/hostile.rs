@@ -553,7 +553,8 @@ fn unmetered_components_require_trust() {
 /// Cases: WSM-07.
 #[test]
 fn version_error_names_both_versions() {
-    let (wit, module) = (world().expect("world"), module(Entry::Place, Deed::NoAnswer, When::Always));
+    let wit = world().expect("world");
+    let module = module(Entry::Place, Deed::NoAnswer, When::Always);
     let version = |v: &str| {
         let component = component(&wit.replace("@0.2.0", v), &module.replace("@0.2.0", v)).expect("made");
         check(&component, 3)

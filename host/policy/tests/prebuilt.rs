@@ -22,7 +22,9 @@ use std::collections::BTreeSet;
 /// transfer.
 fn routes_from_node_one() -> Vec<(Ownership, Decision)> {
     use Ownership::*;
-    let (here, there, third) = (NodeId(1), NodeId(2), NodeId(3));
+    let here = NodeId(1);
+    let there = NodeId(2);
+    let third = NodeId(3);
     let moving = |source, target| Transferring { source, target };
     vec![
         (Unregistered, Decision::Here),

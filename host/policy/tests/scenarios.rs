@@ -162,7 +162,8 @@ fn largest_rules_fit_the_fuel_limit() {
 fn largest_patterns_fit_the_fuel_limit() {
     let rules = policy("rules");
     let rule = |key: &str, path: String, more: &str| format!("[[place]]\n{key}='{path}'\n{more}\n");
-    let (long, wide) = (&"a".repeat(55), format!("/{}", "%C3%BC".repeat(180)));
+    let long = &"a".repeat(55);
+    let wide = format!("/{}", "%C3%BC".repeat(180));
     // Only the last pattern matches, and the others differ from it in their last bytes.
     let patterns =
         |keys| (10..42).map(move |n| rule("pattern", format!("/*/*/*/*/*/*/{long}/{long}{n}/"), keys));
@@ -183,7 +184,8 @@ fn largest_patterns_fit_the_fuel_limit() {
 /// Otherwise a client could evade a rejection with a path that makes the policy fail.
 #[test]
 fn the_costliest_route_fits_the_fuel_limit() {
-    let (long, wide) = ("a".repeat(54), "a".repeat(122));
+    let long = "a".repeat(54);
+    let wide = "a".repeat(122);
     let networks = |rule| String::from_iter((0..4).map(|n| format!("'fd00::{rule:x}:{n}',")));
     let prefixes =
         (12..256).map(|n| format!("[[route]]\nprefix='/{wide}{n}x/'\nclients=[{}]\n", networks(n)));
@@ -192,7 +194,8 @@ fn the_costliest_route_fits_the_fuel_limit() {
         (10..22).map(|n| format!("[[route]]\npattern='/*/*/*/*/*/*/{long}/{long}{n}/'\naction='forward'\n"));
     let config = Config::new(String::from_iter(prefixes.chain(patterns)).as_str());
     // One escape makes the policy decode a segment, and adds little to the fuel that long requests get.
-    let (any, literal) = (format!("%61{}/", "a".repeat(63)), format!("%61{}", &long[1..]));
+    let any = format!("%61{}/", "a".repeat(63));
+    let literal = format!("%61{}", &long[1..]);
     let path = format!("/%61{wide}aa/{}{literal}/{literal}21/", any.repeat(5));
     let case = format!(
         "nodes=[{{id=1}},{{id=2}}]\n[[route]]\nname='a'\nhere=1\noperation='read'\nownership.opened=2\n\

@@ -15,7 +15,8 @@ pub(crate) fn parameter<'a>(element: &'a [u8], name: &str) -> Option<&'a str> {
 
 /// Splits at separators outside quoted strings. Trims the parts and drops empty ones.
 pub(crate) fn split(value: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
-    let (mut quoted, mut escaped) = (false, false);
+    let mut quoted = false;
+    let mut escaped = false;
     let parts = value.split(move |&byte| {
         quoted ^= byte == b'"' && !escaped;
         escaped = quoted && byte == b'\\' && !escaped;

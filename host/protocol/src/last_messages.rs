@@ -73,7 +73,8 @@ impl BackwardScan {
 /// indicates that a message also starts at the first byte, the bytes up to the first separator are skipped.
 pub fn split(bytes: &[u8], is_aligned: bool) -> Vec<&[u8]> {
     let Some((_, mut rest)) = bytes.split_last() else { return Vec::new() };
-    let (mut messages, mut scan) = (Vec::new(), BackwardScan::new(Unit::Message));
+    let mut messages = Vec::new();
+    let mut scan = BackwardScan::new(Unit::Message);
     while let Some(at) = scan.separator(rest) {
         messages.push(rest[at + 1..].trim_ascii_start());
         rest = &rest[..at];

@@ -105,7 +105,8 @@ mod tests {
         let ends = [Skipped::To(12), Skipped::To(22), Skipped::To(25), Skipped::Short];
         for (wanted, expected) in (1..).zip(ends) {
             for cut in 0..=stored.len() {
-                let (mut boundaries, mut left) = (Boundaries::default(), wanted);
+                let mut boundaries = Boundaries::default();
+                let mut left = wanted;
                 let skipped = match boundaries.skip(&stored[..cut], &mut left) {
                     Skipped::More => match boundaries.skip(&stored[cut..], &mut left) {
                         Skipped::To(end) => Skipped::To(cut + end),

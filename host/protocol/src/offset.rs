@@ -157,7 +157,8 @@ pub use crate::compat::Family;
 impl Lineage {
     /// Returns the lineage of a stream.
     pub fn of(view: &View, stream: &Stream) -> Lineage {
-        let (mut sources, mut part) = (Vec::new(), stream);
+        let mut sources = Vec::new();
+        let mut part = stream;
         loop {
             sources.extend(part.losses.iter().rev());
             let Some(fork) = part.fork else { break };
@@ -293,9 +294,11 @@ mod tests {
             ..Lineage::default()
         };
         let source = grown(1, &[]);
-        let (fork, sibling) = (grown(2, &[(20, 1)]), grown(3, &[(20, 1)]));
+        let fork = grown(2, &[(20, 1)]);
+        let sibling = grown(3, &[(20, 1)]);
         // Forks of the fork, from before and after its own fork point.
-        let (early, late) = (grown(4, &[(10, 2), (20, 1)]), grown(5, &[(30, 2), (20, 1)]));
+        let early = grown(4, &[(10, 2), (20, 1)]);
+        let late = grown(5, &[(30, 2), (20, 1)]);
         for (at, shared) in [
             (0, [true; 4]),
             (10, [true; 4]),

@@ -158,7 +158,8 @@ impl Metadata {
 
     /// Like [`Metadata::archive`], but the session's WAL suffices. Must not justify a deletion.
     pub async fn make_restorable(&self, index: u64) -> Result<(), NotArchived> {
-        let (core, progress) = (&*self.core, &self.core.archive);
+        let core = &*self.core;
+        let progress = &self.core.archive;
         if *progress.restorable.borrow() >= index || !self.waits_for_archive() {
             return Ok(());
         }
@@ -272,7 +273,8 @@ impl ArchiveSource {
     /// Waits until there is something to archive, and returns the index to reach.
     pub async fn next_target(&self) -> u64 {
         let core = &self.0;
-        let (mut requested, mut views) = (core.archive.requested.subscribe(), core.published.subscribe());
+        let mut requested = core.archive.requested.subscribe();
+        let mut views = core.published.subscribe();
         let mut deferred = core.archive.deferred.subscribe();
         loop {
             let (archived, applied) = (*core.archive.archived.borrow(), *views.borrow_and_update());

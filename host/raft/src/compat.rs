@@ -97,7 +97,8 @@ impl Options {
             reached: self.reached,
             ..Settings::new(self.listen)
         };
-        let (secret, auth_timeout) = (self.secret, self.evict_after);
+        let secret = self.secret;
+        let auth_timeout = self.evict_after;
         (settings, transport::Settings { secret, auth_timeout, ..Default::default() })
     }
 }

@@ -20,7 +20,8 @@ impl Metadata {
     pub fn peer_reachability(&self) -> BTreeMap<NodeId, bool> {
         let core = &self.core;
         let (voters, learners) = membership::list(core);
-        let (leader, window) = (core.leader(), core.settings.raft_heartbeat * MAX_MISSED_HEARTBEATS);
+        let leader = core.leader();
+        let window = core.settings.raft_heartbeat * MAX_MISSED_HEARTBEATS;
         let missing = self.no_quorum().into_iter().flat_map(|missing| missing.0);
         let mut peers: BTreeMap<_, _> = missing.map(|node| (node, false)).collect();
         for peer in voters.iter().chain(&learners).filter(|peer| peer.node != core.me.node) {

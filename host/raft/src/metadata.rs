@@ -96,8 +96,10 @@ impl Metadata {
         let counters = Arc::new(Counters::default());
         let fatal = FatalCell::new();
         let open = {
-            let (counters, fatal) = (counters.clone(), fatal.clone());
-            let (transport, placement) = (transport.clone(), placement.clone());
+            let counters = counters.clone();
+            let fatal = fatal.clone();
+            let transport = transport.clone();
+            let placement = placement.clone();
             move || {
                 let marker = DivergenceMarker::load(&dir.env, &dir.paths)?;
                 let log =
@@ -114,13 +116,16 @@ impl Metadata {
         let listening = listener.local();
         let address = settings.advertise.clone().unwrap_or_else(|| listening.to_string());
 
-        let (published, snapshots, flushed) = (machine.published(), machine.snapshots(), machine.flushed());
+        let published = machine.published();
+        let snapshots = machine.snapshots();
+        let flushed = machine.flushed();
         // Start this before Raft: replay may call policies, which are compiled when they are announced.
         let stop = watch::Sender::new(false);
         let announcing =
             published.clone().announce_policies(env.clone(), callbacks.clone(), stop.subscribe());
         spawn_critical("policy-announcer", announcing);
-        let (client, epoch) = (peers.client.clone(), transport.identity().process);
+        let client = peers.client.clone();
+        let epoch = transport.identity().process;
         let peer = Peer { member: me.member, node: me.node, epoch, address: address.clone() };
         hello::check_not_copy(&client, transport.book(), &peer).await?;
         let recovered = Box::pin(machine.recover(dir.archive.clone(), settings.join_deadline)).await;
@@ -257,7 +262,8 @@ impl Metadata {
         }
         let last_error = Mutex::new("no peer responded".to_owned());
         let joining = async {
-            let (mut rounds, mut next_warning) = (0, core.env.clock.monotonic() + JOIN_WARNING_INTERVAL);
+            let mut rounds = 0;
+            let mut next_warning = core.env.clock.monotonic() + JOIN_WARNING_INTERVAL;
             loop {
                 rounds += 1;
                 let round = hello::round(core, &BTreeSet::new(), rounds).await;
@@ -591,7 +597,8 @@ fn config(settings: &Settings, elect: bool) -> Result<Arc<openraft::Config>, Sta
 
 /// Triggers a snapshot whenever replay would be slow, regardless of the number of entries.
 async fn keep_replays_short(core: Arc<Core>) {
-    let (mut snapshot_due, mut stop) = (core.published.snapshot_due.subscribe(), core.stop.subscribe());
+    let mut snapshot_due = core.published.snapshot_due.subscribe();
+    let mut stop = core.stop.subscribe();
     let work = async {
         loop {
             let covered = core.metrics().snapshot.map_or(0, |id| id.index);
@@ -615,7 +622,8 @@ async fn keep_replays_short(core: Arc<Core>) {
 /// Enables elections once a lagging log reaches the watermark. Only an up-to-date leader can get it there, so
 /// a cluster restored from old copies stays idle and its log cannot grow to look current.
 async fn catch_up(core: Arc<Core>) {
-    let (mut views, mut stop) = (core.published.subscribe(), core.stop.subscribe());
+    let mut views = core.published.subscribe();
+    let mut stop = core.stop.subscribe();
     while core.lagging.load(Ordering::Relaxed) {
         core.update_election_eligibility();
         tokio::select! {

@@ -22,9 +22,11 @@ pub(crate) async fn run(core: Arc<Core>, has_archive: bool) {
     let mut archived = core.archive.watch_archived();
     let mut metrics = core.raft.metrics();
     let mut stop = core.stop.subscribe();
-    let (mut deleted, mut requested) = (0, 0);
+    let mut deleted = 0;
+    let mut requested = 0;
     loop {
-        let (covered, applied) = (index(metrics.borrow_watched().snapshot), core.published.applied());
+        let covered = index(metrics.borrow_watched().snapshot);
+        let applied = core.published.applied();
         let replay_limit = replay_limit(core.snapshots.current()).min(core.settings.snapshot_bytes);
         if core.log.bytes_between(covered.max(requested), applied) > replay_limit {
             requested = applied;
@@ -77,7 +79,8 @@ fn purge_point(metrics: &RaftMetrics<Config>, core: &Core) -> u64 {
     // Only the leader tracks replication, and only it sends entries.
     let members = metrics.replication.iter().flatten().filter(|(member, _)| core.is_reachable(**member));
     let needed = members.map(|(_, has)| index(*has)).min();
-    let (covered, settings) = (index(metrics.snapshot), &core.settings);
+    let covered = index(metrics.snapshot);
+    let settings = &core.settings;
     let retaining = |entries, bytes| covered.saturating_sub(entries).max(core.log.beyond(covered, bytes));
     let overdue = retaining(
         settings.snapshot_every.saturating_mul(MAX_LAG_SNAPSHOTS),

@@ -118,7 +118,8 @@ impl DataDir {
     /// Like [`DataDir::discard`] for a damaged directory, but moves its files to a subdirectory and returns that. They
     /// replace those of an earlier call. Blocks.
     pub fn set_aside(&mut self) -> Result<PathBuf, DirError> {
-        let (disk, paths) = (&self.env.disk, &self.paths);
+        let disk = &self.env.disk;
+        let paths = &self.paths;
         let target = paths.set_aside();
         let move_files = || -> io::Result<()> {
             disk.create_dir_all(&target)?;
@@ -159,7 +160,8 @@ impl DataDir {
         let voters = Membership::new(vec![BTreeSet::from([member])], nodes).expect("the voter is a member");
         let meta = SnapshotMeta { last_log_id: last, last_membership: StoredMembership::new(last, voters) };
 
-        let (disk, snapshots) = (&self.env.disk, self.paths.snapshots());
+        let disk = &self.env.disk;
+        let snapshots = self.paths.snapshots();
         let write = || {
             disk.create_dir_all(&snapshots)?;
             for file in disk.list(&snapshots)?.into_iter().chain([self.paths.book()]) {

@@ -154,7 +154,8 @@ mod tests {
             ),
         ];
         for (v14, v15) in cases {
-            let (v14, v15) = ([&[5, 7, 9], v14].concat(), [&[0x92, 0x93, 5, 7, 9], v15].concat());
+            let v14 = [&[5, 7, 9], v14].concat();
+            let v15 = [&[0x92, 0x93, 5, 7, 9], v15].concat();
             let entry = wire::decode::<Entry>(&v14).unwrap().load().unwrap();
             assert_eq!(wire::encode(&entry), v14);
             assert_eq!(wire::encode(&Entry::from(&entry)), v14);

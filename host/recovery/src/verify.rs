@@ -66,7 +66,8 @@ async fn check(
     let store = &stores.main;
     progress("reading the metadata");
     let (state, backup_started_ms) = load(store).await?;
-    let (wals, mut suspect_wals) = (wal::pending(&state), Vec::new());
+    let wals = wal::pending(&state);
+    let mut suspect_wals = Vec::new();
     // A restore seals these too, although the archive shows no open stream in them.
     let others = Vec::from_iter(wal::unrecovered(&state).filter(|wal| !wal.is_needed));
     for wal in &others {
@@ -84,7 +85,8 @@ async fn check(
         }
     }
 
-    let (mut suspect_objects, mut checked) = (Vec::new(), Vec::new());
+    let mut suspect_objects = Vec::new();
+    let mut checked = Vec::new();
     let read = async |object: &objects::Referenced<'_>| {
         Ok(object.read(store).await?.map(|bytes| bytes.len() as u64))
     };

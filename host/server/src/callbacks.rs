@@ -24,7 +24,8 @@ impl Callbacks for NodeCallbacks {
         let policies = self.policies.clone();
         policies.arrive(digest, component.clone());
         let compiled = self.compiled.clone();
-        let (env, component) = (self.env.clone(), component.clone());
+        let env = self.env.clone();
+        let component = component.clone();
         tokio::spawn(async move {
             policy_sync::compile(&env, policies, digest, component).await;
             compiled.notify_one();

@@ -229,7 +229,8 @@ impl ServeConfig {
     /// A default configuration that listens on ephemeral loopback ports.
     pub fn local(node: NodeId, data: impl Into<PathBuf>, store: impl Into<String>) -> ServeConfig {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
-        let (data, store) = (data.into(), store.into());
+        let data = data.into();
+        let store = store.into();
         ServeConfig { node, data, store, listen: any, admin: any, peer: any, ..ServeConfig::of(&DEFAULTS) }
     }
 

@@ -100,7 +100,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_secrets_keep_a_byte_order_mark() {
-        let (env, file) = (headwater_env::sim::World::new(1).env("n"), Path::new("/etc/file"));
+        let env = headwater_env::sim::World::new(1).env("n");
+        let file = Path::new("/etc/file");
         env.disk.create_dir_all(Path::new("/etc")).unwrap();
         for (bytes, secret) in
             [(&b"\xef\xbb\xbfa\n"[..], "\u{feff}a"), (b"\xff\xfea\0\n\0", "a"), (b"\xfe\xff\0a\0\n", "a")]

@@ -85,7 +85,8 @@ impl PeerService for LocalService {
     }
 
     fn policy_failures(&self) -> Vec<Failure> {
-        let (real, mut predicted) = (self.policies.failures(), self.policies.dry_run_failures());
+        let real = self.policies.failures();
+        let mut predicted = self.policies.dry_run_failures();
         // A failure that has since happened is listed once.
         predicted
             .retain(|dry| !real.iter().any(|it| it.policy == dry.policy && dry.input.ends_with(&it.input)));

@@ -63,7 +63,9 @@ fn missing(view: &View, policies: &Policies) -> Vec<(Digest, Bytes)> {
 fn retry_missing(env: &Env, metadata: &Metadata, policies: &Arc<Policies>, compiled: &Arc<Notify>) -> bool {
     let missing = missing(&metadata.view(), policies);
     let any = !missing.is_empty();
-    let (metadata, policies, compiled) = (metadata.clone(), policies.clone(), compiled.clone());
+    let metadata = metadata.clone();
+    let policies = policies.clone();
+    let compiled = compiled.clone();
     let env = env.clone();
     tokio::spawn(async move {
         for (digest, component) in missing {
@@ -164,7 +166,8 @@ async fn sync_routing(env: &Env, view: &View, policies: &Arc<Policies>) {
 }
 
 async fn sync_shadow(env: &Env, view: &View, policies: &Arc<Policies>, here: NodeId) {
-    let (wanted, config) = (view.active_policy().shadow, view.shadow_config().clone());
+    let wanted = view.active_policy().shadow;
+    let config = view.shadow_config().clone();
     if !policies.shadows_with(wanted, &config) {
         let start = move |policies: &Policies| policies.set_shadow_configured(wanted, &config, here);
         // Retried when compilation finishes. A broken shadow policy is ignored.
@@ -210,7 +213,9 @@ mod tests {
         let mut cluster = three();
         let (built_in, component) = headwater_policy::builtin();
         for component in [component, b"broken"] {
-            let (name, version, needs) = ("p".into(), "1".into(), Needs::default());
+            let name = "p".into();
+            let version = "1".into();
+            let needs = Needs::default();
             let put = Command::PutPolicy { name, version, needs, component: component.into() };
             assert!(matches!(cluster.propose(session(1, 10), put), Outcome::Applied(_)));
         }

@@ -270,7 +270,8 @@ async fn start_serving(
     tasks.spawn(critical("store-monitor", control::watch_store(controller.clone(), streams.clone())));
     tasks.spawn(critical("recent-segments", archive::recent_segments(parts, streams.wal())));
     if parts.stores.separate().is_some() {
-        let (data, cluster) = (parts.settings.node.data.clone(), parts.metadata.status().cluster);
+        let data = parts.settings.node.data.clone();
+        let cluster = parts.metadata.status().cluster;
         let position =
             store_check::position::record_wal(parts.env.clone(), data, cluster, streams.wal().clone());
         tasks.spawn(critical("wal-position", position));
@@ -431,8 +432,9 @@ async fn session_ends(
     streams: &Streams,
     stop: Pin<&mut impl Future<Output = ()>>,
 ) -> Option<End> {
-    let (mut end, mut over, mut fatal) =
-        (parts.metadata.session_end(), streams.over(), parts.metadata.fatal());
+    let mut end = parts.metadata.session_end();
+    let mut over = streams.over();
+    let mut fatal = parts.metadata.fatal();
     let mut standing = parts.metadata.standing();
     Some(tokio::select! {
         biased;

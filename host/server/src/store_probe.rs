@@ -19,7 +19,8 @@ pub async fn retry<T, F>(env: &Env, request: impl Fn() -> F) -> Result<T, StoreE
 where
     F: Future<Output = Result<T, StoreError>>,
 {
-    let (started, mut logged) = (env.clock.monotonic(), false);
+    let started = env.clock.monotonic();
+    let mut logged = false;
     loop {
         let error = match request().await {
             Err(error @ (StoreError::Failed { .. } | StoreError::Right { .. } | StoreError::Full(_))) => {
@@ -72,7 +73,8 @@ pub async fn publish(parts: Arc<Components>, address: String) {
 }
 
 async fn put_address(parts: &Components, address: &str) {
-    let (mut backoff, mut logged) = (Backoff::new(RETRY_INTERVAL, MAX_PUBLISH_INTERVAL), false);
+    let mut backoff = Backoff::new(RETRY_INTERVAL, MAX_PUBLISH_INTERVAL);
+    let mut logged = false;
     while let Err(why) = parts.stores.main.put_peer(parts.node, address).await {
         if !std::mem::replace(&mut logged, true) {
             tracing::warn!(%why, %address, "failed to publish peer address; other nodes need --join until this succeeds");

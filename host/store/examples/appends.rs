@@ -29,9 +29,12 @@ async fn main() {
     let begin = env.clock.monotonic();
     let end = begin + Duration::from_secs(seconds);
     let tasks = (0..submitters).map(|stream| {
-        let (wal, payload, env) = (wal.clone(), payload.clone(), env.clone());
+        let wal = wal.clone();
+        let payload = payload.clone();
+        let env = env.clone();
         tokio::spawn(async move {
-            let (mut position, mut waits) = (0, Vec::new());
+            let mut position = 0;
+            let mut waits = Vec::new();
             while env.clock.monotonic() < end {
                 let record = Record {
                     stream: StreamId(stream),

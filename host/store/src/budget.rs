@@ -57,7 +57,9 @@ mod tests {
 
     #[test]
     fn only_small_requests_pass_a_waiting_large_one() {
-        let (budget, small, large) = (Budget::new(16 * SMALL), SMALL as u32, 10 * SMALL);
+        let budget = Budget::new(16 * SMALL);
+        let small = SMALL as u32;
+        let large = 10 * SMALL;
         let first = budget.try_acquire(large as u32, large).unwrap();
         let mut second = pin!(budget.acquire(large as u32, large));
         assert!(second.as_mut().now_or_never().is_none());

@@ -194,7 +194,8 @@ impl BlockCache {
     }
 
     async fn fetch(&self, chunk: Chunk) -> Result<Bytes, ReadError> {
-        let (store, Chunk { object, start, end, crc }) = (&self.inner.store, chunk);
+        let store = &self.inner.store;
+        let Chunk { object, start, end, crc } = chunk;
         if let Some(crc) = crc {
             let bytes = read_checked(store, object, BODY_OFFSET + start, chunk.len(), crc).await?;
             // A small response can be a slice of a much larger receive buffer.

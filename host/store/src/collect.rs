@@ -57,7 +57,8 @@ pub async fn orphans_after(
     referenced: impl Fn(ObjectKey) -> bool + Send,
 ) -> Result<Vec<ObjectKey>, StoreError> {
     let after = after.map(|number| layout::data(ObjectKey { session, number }));
-    let (mut listing, mut orphans) = (store.listing(layout::data_of(session), after), BTreeSet::new());
+    let mut listing = store.listing(layout::data_of(session), after);
+    let mut orphans = BTreeSet::new();
     while let Some(page) = listing.next_page().await? {
         let keys = page.iter().filter_map(layout::parse_data);
         orphans.extend(keys.filter(|key| key.session == session && !referenced(*key)));
@@ -71,7 +72,8 @@ pub async fn sessions(store: &Store, node: NodeId) -> Result<Vec<Session>, Store
     let prefix = layout::data_of_node(node);
     let list = || async {
         store.wait_for_throttle(Method::List).await;
-        let (started, list) = (store.now(), store.objects().list_with_delimiter(Some(&prefix)));
+        let started = store.now();
+        let list = store.objects().list_with_delimiter(Some(&prefix));
         let listed = store.env().timeout(LIST_TIMEOUT, list).await;
         store.record_response(Method::List, started, 0, listed.as_ref());
         let listed = listed.ok_or_else(|| Failure::Permanent("request timed out".into()))?;

@@ -70,7 +70,8 @@ impl Store {
             sent: AtomicU32::new(0),
             is_settled: AtomicBool::new(false),
         });
-        let (len, started) = (upload.payload.content_length(), self.now());
+        let len = upload.payload.content_length();
+        let started = self.now();
         let limit = request_timeout(len);
         let result = if is_hedged {
             // A late copy of a data object could outlive the deletion of the object, and appends wait for none.
@@ -132,7 +133,8 @@ impl Upload {
         if self.is_settled.load(Relaxed) {
             return Err(superseded());
         }
-        let (len, started) = (payload.content_length(), store.now());
+        let len = payload.content_length();
+        let started = store.now();
         self.sent.fetch_add(1, Relaxed);
         count(&store.counters().puts);
         add(&store.counters().put_bytes, len as u64);

@@ -132,7 +132,8 @@ impl Header {
 /// Fails if `bytes` start with an intact header of an unknown version. Damage is left to [`Header::decode`].
 pub(crate) fn check_version(bytes: &[u8]) -> Result<(), UnsupportedVersion> {
     let Ok(header) = verify(bytes) else { return Ok(()) };
-    let (found, supported) = (u16_at(header, 8), Version::newest(header) as u16);
+    let found = u16_at(header, 8);
+    let supported = Version::newest(header) as u16;
     if (1..=supported).contains(&found) { Ok(()) } else { Err(UnsupportedVersion { found, supported }) }
 }
 

@@ -344,7 +344,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_straggling_test_write_is_not_slow() {
-        let (faults, env) = (Faults::default(), World::new(1).env("n1"));
+        let faults = Faults::default();
+        let env = World::new(1).env("n1");
         let store = Store::from_object_store(faults.wrap(Arc::new(InMemory::new())), Kind::S3, env);
         store.probe().await.unwrap();
         faults.add(Op::Put, "", Fault::DoneThenHang, 1);
@@ -367,7 +368,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn test_writes_detect_and_clear_a_fault() {
         for (fault, is_full) in [(Fault::Denied, false), (Fault::Hang, false), (Fault::Full, true)] {
-            let (faults, env) = (Faults::default(), World::new(1).env("n1"));
+            let faults = Faults::default();
+            let env = World::new(1).env("n1");
             let store = Store::from_object_store(faults.wrap(Arc::new(InMemory::new())), Kind::S3, env);
             faults.add(Op::Put, "", fault, u64::MAX);
             store.test_write().await;

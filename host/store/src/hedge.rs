@@ -127,7 +127,8 @@ impl<'a, T: Send + 'static, E: Send + 'static> Hedged<'a, T, E> {
         send: impl Fn() -> F,
         received: impl Fn() -> Option<Received>,
     ) -> Result<T, E> {
-        let (store, started) = (self.store, self.store.now());
+        let store = self.store;
+        let started = self.store.now();
         let slow_after = store.slow_after(self.method, self.bytes);
         let may_hedge = self.resend != ResendIf::Stalled && self.bytes <= MAX_BYTES;
         let hedge_at = slow_after.filter(|_| may_hedge).map(|delay| started + delay);
@@ -189,7 +190,8 @@ impl<'a, T: Send + 'static, E: Send + 'static> Hedged<'a, T, E> {
         schedule.checks += 1;
         let next_delay = schedule.slow_after.filter(|_| schedule.checks < HEDGE_CHECKS);
         schedule.hedge_at = next_delay.map(|delay| now + delay * (1 << schedule.checks));
-        let (store, may_use_reserve) = (self.store, schedule.checks > 1);
+        let store = self.store;
+        let may_use_reserve = schedule.checks > 1;
         let is_affordable = || {
             !store.throttle().is_throttling()
                 && store.latencies(self.method, self.bytes, |latencies| latencies.try_spend(may_use_reserve))
@@ -220,7 +222,8 @@ impl<'a, T: Send + 'static, E: Send + 'static> Hedged<'a, T, E> {
         if self.copies.is_empty() {
             return;
         }
-        let (store, mut id) = (self.store.clone(), 0);
+        let store = self.store.clone();
+        let mut id = 0;
         store.hedging().losers.send_modify(|losers| {
             id = losers.next;
             losers.next += 1;

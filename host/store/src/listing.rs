@@ -54,7 +54,8 @@ impl Store {
     }
 
     pub(crate) async fn try_list(&self, prefix: Path) -> Result<Vec<Path>, Reason> {
-        let (mut listing, mut keys) = (self.listing(prefix, None), Vec::new());
+        let mut listing = self.listing(prefix, None);
+        let mut keys = Vec::new();
         while let Some(page) = listing.try_next_page().await? {
             keys.extend(page);
         }
@@ -120,7 +121,8 @@ impl Listing<'_> {
     }
 
     fn open(&self) -> Pages {
-        let (objects, prefix) = (self.store.objects(), Some(&self.prefix));
+        let objects = self.store.objects();
+        let prefix = Some(&self.prefix);
         let keys = match self.last.as_ref().filter(|_| self.is_ordered).or(self.after.as_ref()) {
             Some(after) => objects.list_with_offset(prefix, after),
             None => objects.list(prefix),
@@ -154,7 +156,8 @@ mod tests {
 
     /// A store that lists `data/` in 450 pages of 150 ms.
     async fn slow_store(kind: Kind) -> (Store, Faults, Vec<Path>) {
-        let (objects, faults) = (Arc::new(InMemory::new()), Faults::default());
+        let objects = Arc::new(InMemory::new());
+        let faults = Faults::default();
         let keys = Vec::from_iter((0..2 * PAGES).map(|number| Path::from(format!("data/{number:04}"))));
         for key in &keys {
             objects.put(key, "".into()).await.unwrap();

@@ -59,7 +59,9 @@ impl LocalFiles {
 
     /// Durably renames an object within its directory. Needs no free space.
     pub(crate) async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let (disk, from, to) = (self.env.disk.clone(), self.folders.path(from), self.folders.path(to));
+        let disk = self.env.disk.clone();
+        let from = self.folders.path(from);
+        let to = self.folders.path(to);
         self.env.spawn_blocking(move || disk.rename(&from, &to)).await?
     }
 

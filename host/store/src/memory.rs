@@ -113,7 +113,8 @@ mod tests {
 
     #[test]
     fn a_high_limit_grows_caches_but_not_queues() {
-        let (default, large) = (MemoryBudget::default(), MemoryBudget::new(16 << 30));
+        let default = MemoryBudget::default();
+        let large = MemoryBudget::new(16 << 30);
         assert_eq!((default.uncommitted(), large.uncommitted()), (256 * MIB, 256 * MIB));
         assert_eq!((default.block_cache(), large.block_cache()), (128 * MIB, 1024 * MIB));
     }

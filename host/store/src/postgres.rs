@@ -92,7 +92,8 @@ impl Postgres {
     /// Reads in a task, which is aborted if the caller is dropped. Otherwise a suspended read-ahead would keep all
     /// connections of its lane, possibly while its owner waits for one.
     async fn read(&self, path: Path, start: i32, len: i32) -> Result<Option<(u64, Bytes)>> {
-        let (table, mut task) = (self.table.clone(), JoinSet::new());
+        let table = self.table.clone();
+        let mut task = JoinSet::new();
         task.spawn(async move { table.read(&path, start, len).await });
         let joined = task.join_next().await.expect("the set has one task");
         let found = joined.unwrap_or_else(|failure| Err(error::Error::Other(failure.to_string())));
@@ -112,9 +113,11 @@ impl Postgres {
 
     /// All objects under `prefix` whose keys are at least `from`.
     fn list_from(&self, prefix: Option<&Path>, from: String) -> BoxStream<'static, Result<ObjectMeta>> {
-        let (this, prefix) = (self.clone(), prefix.cloned().unwrap_or_default());
+        let this = self.clone();
+        let prefix = prefix.cloned().unwrap_or_default();
         let pages = stream::try_unfold(Some(start_of(&prefix).max(from)), move |from| {
-            let (this, prefix) = (this.clone(), prefix.clone());
+            let this = this.clone();
+            let prefix = prefix.clone();
             async move {
                 let Some(from) = from else { return Ok::<_, Error>(None) };
                 let page = this.page(&prefix, &from).await?;
@@ -232,7 +235,9 @@ impl ObjectStore for Postgres {
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
         let prefix = prefix.cloned().unwrap_or_default();
-        let (start, mut common_prefixes, mut objects) = (start_of(&prefix), Vec::new(), Vec::new());
+        let start = start_of(&prefix);
+        let mut common_prefixes = Vec::new();
+        let mut objects = Vec::new();
         let mut from = start.clone();
         loop {
             let page = self.page(&prefix, &from).await?;

@@ -32,7 +32,8 @@ impl Store {
     /// Fails if concurrent creates overwrite each other. Warns if the bucket is versioned.
     pub(crate) async fn probe_races(&self) -> Result<(), StoreError> {
         let failed = |right| move |reason: Reason| reason.probe_failed(right);
-        let (failures, mut deleted) = (AtomicU32::new(0), None);
+        let failures = AtomicU32::new(0);
+        let mut deleted = None;
         for _ in 0..ROUNDS {
             let raced = self.retry(|| self.race_once(&failures)).await.map_err(failed("create"))?;
             let (path, winners) = raced.expect("a race never fails with NotFound");
@@ -66,7 +67,8 @@ impl Store {
         let measured = self.slow_after(Method::Put, OBJECT_BYTES).unwrap_or_default();
         let timeout = stall_timeout(OBJECT_BYTES, failures.load(Relaxed)).max(measured);
         let timeout = timeout.min(request_timeout(OBJECT_BYTES));
-        let (mut winners, mut reason) = (Vec::new(), Reason::from(""));
+        let mut winners = Vec::new();
+        let mut reason = Reason::from("");
         for result in join_all((0..CONTENDERS).map(|id| self.contend(&path, id, timeout))).await {
             match result {
                 Ok(winner) => winners.push(winner),

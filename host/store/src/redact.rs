@@ -26,7 +26,8 @@ pub fn quoted(message: &str, value: &str) -> String {
     secret_ranges(value).into_iter().fold(message.to_owned(), |message, range| {
         // With its delimiters, a short secret does not match unrelated text.
         let before = ["//", "?", "#", "="].into_iter().find(|it| value[..range.start].ends_with(it));
-        let (before, after) = (before.unwrap_or_default(), if range.end < value.len() { "@" } else { "" });
+        let before = before.unwrap_or_default();
+        let after = if range.end < value.len() { "@" } else { "" };
         message.replace(&format!("{before}{}{after}", &value[range]), &format!("{before}{MASK}{after}"))
     })
 }

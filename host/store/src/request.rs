@@ -110,7 +110,8 @@ impl Store {
     /// Deletes garbage, in bulk if the store supports it. Missing objects are not an error. Sends nothing while
     /// all reads and writes are failing.
     pub(crate) async fn delete_many(&self, paths: Vec<Path>) -> Result<(), Failure> {
-        let (mut backoff, started) = (self.backoff(), self.now());
+        let mut backoff = self.backoff();
+        let started = self.now();
         loop {
             if !self.throttle().admit_deletion().await {
                 add(&self.counters().deletes_put_off, 1);

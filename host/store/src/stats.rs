@@ -97,7 +97,8 @@ impl Store {
             Some(response) => Ok(response.unwrap_or(0)),
             None => Err("request timed out".into()),
         };
-        let (stats, now) = (self.stats(), self.now());
+        let stats = self.stats();
+        let now = self.now();
         stats.latency[method as usize].observe(now.saturating_sub(started));
         if outcome.is_err() {
             count(&stats.errors[method as usize]);
@@ -146,7 +147,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn requests_and_errors_are_counted_by_method() {
-        let (faults, path) = (Faults::default(), Path::from("a/object"));
+        let faults = Faults::default();
+        let path = Path::from("a/object");
         let objects = faults.wrap(Arc::new(InMemory::new()));
         let store = Store::from_object_store(objects, Kind::S3, World::new(1).env("n1"));
         assert_eq!(store.read_object(&path).await.unwrap(), None);

@@ -190,7 +190,8 @@ impl Store {
         let parsed = Url::parse(url).map_err(|error| invalid(error.to_string()))?;
         let inner = match (parsed.scheme(), Provider::from_scheme(parsed.scheme())) {
             (_, Some(provider)) => {
-                let (throttle, refresh_outage) = (Throttle::new(env.clone()), Arc::<Outage>::default());
+                let throttle = Throttle::new(env.clone());
+                let refresh_outage = Arc::<Outage>::default();
                 let refresher = Refresher { provider, env: env.clone(), outage: refresh_outage.clone() };
                 let bucket = bucket::open(&parsed, Vec::from_iter(settings), throttle.clone(), refresher);
                 let is_express =
@@ -205,8 +206,8 @@ impl Store {
                 let pinned_cluster = PinnedClusterId::default();
                 let files = LocalFiles::new(&path, env.clone(), pinned_cluster.clone());
                 let files = Arc::new(files.map_err(|e| invalid(describe(&e)))?);
-                let (wal_folders, backend) =
-                    (Some(files.folders.clone()), Backend::Directory(Some(files.clone())));
+                let wal_folders = Some(files.folders.clone());
+                let backend = Backend::Directory(Some(files.clone()));
                 Inner { wal_folders, pinned_cluster, ..Inner::new(files, backend, env) }
             }
             (other, _) => {

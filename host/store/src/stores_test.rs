@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 type Network = Arc<Mutex<BTreeMap<String, Arc<InMemory>>>>;
 
 async fn cluster(network: &Network, url: &str, id: u128) -> Stores {
-    let (network, env) = (network.clone(), World::new(id as u64).env("n1"));
+    let network = network.clone();
+    let env = World::new(id as u64).env("n1");
     let open = move |url: &str| {
         let objects = network.lock().entry(url.to_owned()).or_default().clone();
         Ok::<_, StoreError>(Store::from_object_store(objects, Kind::S3, env.clone()))

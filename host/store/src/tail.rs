@@ -106,7 +106,8 @@ impl Tail {
             return;
         }
         let mut inner = self.inner.lock();
-        let (start, len) = (inner.end, bytes.len());
+        let start = inner.end;
+        let len = bytes.len();
         let end = Position(start.0 + len as u64);
         inner.end = end;
         inner.ends.push_back(end);
@@ -171,10 +172,12 @@ impl Tail {
         if from < inner.start {
             return None;
         }
-        let (mut out, mut slices) = (Vec::new(), inner.slices(from, to));
+        let mut out = Vec::new();
+        let mut slices = inner.slices(from, to);
         while let Some((bytes, range)) = slices.next() {
             // Size the buffer first, so that it never grows under the lock.
-            let (mut len, mut following) = (range.len(), 0);
+            let mut len = range.len();
+            let mut following = 0;
             for (_, next) in slices.clone() {
                 if range.len().max(next.len()) >= COALESCE_BELOW || len >= COALESCED_SIZE {
                     break;

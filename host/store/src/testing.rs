@@ -218,7 +218,8 @@ impl Faulty {
             let hidden = plan.hidden.as_ref().zip(meta.as_ref().ok());
             std::future::ready(!hidden.is_some_and(|(hidden, meta)| hidden(&meta.location)))
         });
-        let (faults, prefix) = (self.faults.clone(), prefix.cloned().unwrap_or_default());
+        let faults = self.faults.clone();
+        let prefix = prefix.cloned().unwrap_or_default();
         let respond = move |page: Listed| match faults.next(Op::List, &prefix) {
             Some(_) => stream::iter([Err(generic("503 Slow Down"))]).boxed(),
             None => page,
@@ -296,7 +297,8 @@ impl ObjectStore for Faulty {
             options.mode = object_store::PutMode::Overwrite;
         }
         // An in-flight request arrives even if its sender stops waiting.
-        let (inner, to) = (self.inner.clone(), path.clone());
+        let inner = self.inner.clone();
+        let to = path.clone();
         let request = async move { inner.put_opts(&to, payload, options).await };
         let path = path.clone();
         tokio::spawn(async move { fail(fault, &path, request).await }).await?
@@ -322,10 +324,12 @@ impl ObjectStore for Faulty {
     }
 
     fn delete_stream(&self, paths: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
-        let (inner, faults) = (self.inner.clone(), self.faults.clone());
+        let inner = self.inner.clone();
+        let faults = self.faults.clone();
         faults.0.lock().delete_requests += 1;
         let deleted = paths.then(move |path| {
-            let (inner, faults) = (inner.clone(), faults.clone());
+            let inner = inner.clone();
+            let faults = faults.clone();
             async move {
                 let path = path?;
                 let fault = faults.next(Op::Delete, &path);

@@ -80,7 +80,8 @@ impl Store {
     /// On S3, a delete leaves a marker unless the bucket has never had versioning.
     async fn has_delete_marker(&self, path: &Path) -> Option<bool> {
         count(&self.counters().gets);
-        let (marker, mut options) = (DeleteMarker::default(), GetOptions::new().with_head(true));
+        let marker = DeleteMarker::default();
+        let mut options = GetOptions::new().with_head(true);
         options.extensions.insert(marker.clone());
         match self.env().timeout(TIMEOUT, self.objects().get_opts(path, options)).await? {
             Ok(_) | Err(Error::NotFound { .. }) => Some(marker.0.load(Relaxed)),

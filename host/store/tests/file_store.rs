@@ -297,7 +297,8 @@ async fn full_disk_can_be_emptied() {
     let Setup { store, disk, folder, .. } = setup();
     let url = format!("file://{}/store", folder.path().display());
     let other = Store::open(&url, store.env().clone()).expect("opened");
-    let (at, garbage) = (|index| LogPoint { term: 1, index }, ObjectKey { session: N1, number: 0 });
+    let at = |index| LogPoint { term: 1, index };
+    let garbage = ObjectKey { session: N1, number: 0 };
     let file = folder.path().join("store").join(layout::data(garbage).to_string());
     disk.create_dir_all(file.parent().expect("a directory")).expect("made");
     disk.real.write_atomic(&file, b"unlinked").expect("written");
@@ -344,7 +345,8 @@ async fn missing_directory_blocks_writes() {
     store.claim_cluster(1).await.expect("claimed");
     let wal = start(&store);
     append(&wal, 0).await.expect("durable");
-    let (here, away) = (folder.path().join("store"), folder.path().join("away"));
+    let here = folder.path().join("store");
+    let away = folder.path().join("away");
     store.env().disk.rename(&here, &away).expect("moved");
     for empty in [false, true] {
         if empty {
@@ -385,7 +387,8 @@ async fn missing_directory_loses_no_record() {
             append(&wal, n).await.expect("durable");
         }
         let log = seal(&store, N1, 7, form, WalSeq(0), N2).await.expect("sealed");
-        let (here, away) = (folder.path().join("store"), folder.path().join("away"));
+        let here = folder.path().join("store");
+        let away = folder.path().join("away");
         store.env().disk.rename(&here, &away).expect("moved");
         let (found, ()) = tokio::join!(replay(&store, &log).collect::<Vec<_>>(), async {
             store.env().clock.sleep(std::time::Duration::from_millis(500)).await;

@@ -41,7 +41,8 @@ impl MergeWindows {
     /// Uses the shortest age limit of the stream and of the forks that still inherit data.
     pub fn of(state: &State, stream: StreamId, now_ms: u64) -> MergeWindows {
         let limit_of = |id| state.retention(id).age.unwrap_or(u64::MAX);
-        let (mut limit, mut sources) = (limit_of(stream).min(ASSUMED_LIMIT_SECONDS), vec![stream]);
+        let mut limit = limit_of(stream).min(ASSUMED_LIMIT_SECONDS);
+        let mut sources = vec![stream];
         while let Some(source) = sources.pop() {
             for fork in state.forks_of(source) {
                 if fork.fork.is_some_and(|origin| fork.start < origin.at) {

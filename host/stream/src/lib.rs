@@ -510,7 +510,8 @@ impl Inner {
 
     /// Switches the WAL to the newest format when an upgrade is finalized.
     async fn follow_cluster_version(self: Arc<Self>) {
-        let (mut views, mut ended) = (self.log.views(), self.ended.subscribe());
+        let mut views = self.log.views();
+        let mut ended = self.ended.subscribe();
         loop {
             let version = self.log.view().version();
             self.wal.set_cluster_version(version);

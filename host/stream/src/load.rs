@@ -43,7 +43,8 @@ impl Streams {
     pub fn measure(&self) -> Load {
         let inner = &self.inner;
         let mut last = inner.load_sample.lock();
-        let (now, counted) = (inner.env.clock.monotonic(), inner.counters.snapshot());
+        let now = inner.env.clock.monotonic();
+        let counted = inner.counters.snapshot();
         let elapsed = now.saturating_sub(last.at);
         let millis = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX).max(1);
         let per_second = |count: u64| count.saturating_mul(1000) / millis;

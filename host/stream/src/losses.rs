@@ -74,7 +74,8 @@ impl Losses {
         // An object is unlinked before it is deleted, so a later view tells garbage collection from loss.
         let barrier = self.log.barrier().await;
         barrier.map_err(|_| StreamError::unavailable("cannot locate the data: the cluster has no quorum"))?;
-        let (view, mut is_any_needed) = (self.log.view(), false);
+        let view = self.log.view();
+        let mut is_any_needed = false;
         for (id, piece, error) in failed.iter().filter(|(id, piece, _)| is_needed(&view, *id, piece)) {
             is_any_needed = true;
             let mut entries = self.entries.lock();
@@ -149,7 +150,8 @@ impl Streams {
     /// Looks for lost data that has been put back. Sends no request if nothing is lost.
     pub fn recheck_lost_data(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            let (mut entries, mut failures) = (self.inner.losses.current(), 0);
+            let mut entries = self.inner.losses.current();
+            let mut failures = 0;
             entries.sort_by_key(|(_, entry)| entry.rechecks);
             for ((id, _), entry) in entries {
                 failures += usize::from(self.inner.losses.recheck(id, entry.piece).await.is_err());

@@ -253,7 +253,8 @@ impl OpenStream {
             return Ok(Submitted::OverQuota(exceeded));
         }
         self.usage.touch(latest_ms);
-        let (start, end) = (admitted.start, admitted.end());
+        let start = admitted.start;
+        let end = admitted.end();
         let ticket = self.log(&mut state, admitted, close_reason, reserved, wal, now);
         if append.producer.is_some() {
             self.accepted.notify_waiters();
@@ -370,7 +371,8 @@ impl OpenStream {
                 pending.end.0 - run.start.0 <= run_bytes && run.due.is_none_or(|due| pending.at <= due)
             };
             if !runs.last().is_some_and(fits) {
-                let (times, due) = (Times::new(from), by_time.then_some(pending.at + COMMIT_SPAN));
+                let times = Times::new(from);
+                let due = by_time.then_some(pending.at + COMMIT_SPAN);
                 runs.push(UncommittedRun {
                     start: from,
                     end: from,

@@ -71,14 +71,17 @@ impl Inner {
         let command = match delivered {
             Ok(Delivered::Accepted) => Subscribe::Delivered { subscription: id, generation, now_ms },
             Ok(Delivered::Done(acks)) => {
-                let (tails, next) = (self.tails(&subscription.interest).await, self.env.entropy.u128());
+                let tails = self.tails(&subscription.interest).await;
+                let next = self.env.entropy.u128();
                 let tails = unread(&self.log.view(), &subscription, &acks, &tails);
-                let (subscription, wake) = (id, wake.id);
+                let subscription = id;
+                let wake = wake.id;
                 Subscribe::Ack(Ack { subscription, generation, wake, acks, done: true, next, tails, now_ms })
             }
             Err(why) => {
                 let again_ms = again_ms(now_ms);
-                let (root, name) = (&subscription.interest.root, &subscription.name);
+                let root = &subscription.interest.root;
+                let name = &subscription.name;
                 let again_s = again_ms.saturating_sub(now_ms).div_ceil(1_000);
                 tracing::warn!(?root, ?name, generation, ?why, again_s, "wake delivery failed");
                 self.errors.record(id, now_ms, &why);
@@ -105,7 +108,8 @@ impl Inner {
     ) -> Result<Delivered, String> {
         let key = self.key().await.map_err(|why| why.to_string())?;
         let tails = self.tails(&subscription.interest).await;
-        let (now_ms, view) = (self.agreed_ms().await, self.log.view());
+        let now_ms = self.agreed_ms().await;
+        let view = self.log.view();
         let streams = listed_streams(&view, subscription, &tails);
         let base = shown::base(&view, &subscription.origin, &self.address);
         let body = json!({

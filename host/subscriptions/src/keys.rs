@@ -267,7 +267,8 @@ mod tests {
 
     #[test]
     fn a_signature_is_verified_with_the_published_key() {
-        let (env, ring) = (World::new(1).env("n"), Keyring::new(b"secret", None));
+        let env = World::new(1).env("n");
+        let ring = Keyring::new(b"secret", None);
         let view = view(&[ring.generate(&env, 0)]);
         let key = ring.current(&view).0.unwrap();
         let value = key.sign(b"{}", 1_700_000_000_999);
@@ -284,9 +285,11 @@ mod tests {
 
     #[test]
     fn token_is_bound_to_subscription_generation_and_expiry() {
-        let (env, ring) = (World::new(1).env("n"), Keyring::new(b"", None));
+        let env = World::new(1).env("n");
+        let ring = Keyring::new(b"", None);
         let view = view(&[ring.generate(&env, 0)]);
-        let (one, two) = (SubscriptionId(1), SubscriptionId(2));
+        let one = SubscriptionId(1);
+        let two = SubscriptionId(2);
         let token = ring.current(&view).0.unwrap().token(one, 7, 5_000);
         assert_eq!(ring.verify(&view, &token, one, 5_000), Ok(7));
         assert_eq!(ring.verify(&view, &token, two, 5_000), Err(BadToken::Invalid));
@@ -307,15 +310,17 @@ mod tests {
     #[test]
     fn a_byte_order_mark_in_the_secret_keeps_keys_readable() {
         let env = World::new(1).env("n");
-        let (plain, marked) = (Keyring::new(b"one", None), Keyring::new("\u{feff}one".as_bytes(), None));
+        let plain = Keyring::new(b"one", None);
+        let marked = Keyring::new("\u{feff}one".as_bytes(), None);
         assert!(plain.current(&view(&[marked.generate(&env, 0)])).0.is_some());
         assert!(marked.current(&view(&[plain.generate(&env, 0)])).0.is_some());
     }
 
     #[test]
     fn keys_need_their_secret_and_survive_rotation() {
-        let (env, ring, other) =
-            (World::new(1).env("n"), Keyring::new(b"one", None), Keyring::new(b"two", None));
+        let env = World::new(1).env("n");
+        let ring = Keyring::new(b"one", None);
+        let other = Keyring::new(b"two", None);
         let first = ring.generate(&env, 0);
         let token =
             ring.current(&view(std::slice::from_ref(&first))).0.unwrap().token(SubscriptionId(1), 1, 0);

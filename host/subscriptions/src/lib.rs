@@ -297,7 +297,8 @@ impl Subscriptions {
         let found = self.inner.find(root, name).await?;
         let decoded = percent_decode_str(sent).decode_utf8_lossy();
         let paths = [&*decoded, sent].map(|path| path.trim_start_matches('/'));
-        let (view, interest) = (self.inner.log.view(), &found.interest);
+        let view = self.inner.log.view();
+        let interest = &found.interest;
         let exact = paths.into_iter().find_map(|path| interest.paths.get(path));
         let equivalent = |path| view.link_to(interest, &format!("{}{path}", interest.root));
         let Some(path) = exact.or_else(|| paths.into_iter().find_map(equivalent)) else {
@@ -313,7 +314,8 @@ impl Subscriptions {
         let found = inner.find(root, name).await?;
         let key = inner.key().await?;
         let tails = inner.tails(&found.interest).await;
-        let (now_ms, wake) = (inner.now_ms().await?, inner.env.entropy.u128());
+        let now_ms = inner.now_ms().await?;
+        let wake = inner.env.entropy.u128();
         let pending = unread(&inner.log.view(), &found, &BTreeMap::new(), &tails);
         let claim = Subscribe::Claim { subscription: found.id, worker, wake, tails: pending, now_ms };
         match inner.propose(claim).await?.0 {
@@ -344,7 +346,8 @@ impl Subscriptions {
     ) -> Result<bool, RequestError> {
         let inner = &self.inner;
         let found = inner.find(root, name).await?;
-        let (now_ms, view) = (inner.now_ms().await?, inner.log.view());
+        let now_ms = inner.now_ms().await?;
+        let view = inner.log.view();
         let granted = inner.keys.verify(&view, token, found.id, now_ms).inspect_err(|_| {
             count(&inner.counters.bad_tokens);
         })?;

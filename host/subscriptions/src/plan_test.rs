@@ -61,7 +61,8 @@ fn stream_owner_wakes_its_subscriptions() {
     let more = [ahead(stream, 9)];
     assert_eq!(planner.plan(&cluster.state.view(), &more, 1, no_leader_check), [], "a worker holds the wake");
     // The worker acknowledged only the first five, through another node.
-    let (acks, tails) = ([(stream, Position(5))].into(), Tails::new());
+    let acks = [(stream, Position(5))].into();
+    let tails = Tails::new();
     let ack = Ack { subscription: id, generation: 1, wake: 1, acks, done: true, next: 2, tails, now_ms: 2 };
     cluster.propose(session(2, 10), Command::Subscribe(Subscribe::Ack(ack)));
     let rest = Action::Wake(id, vec![(stream, Position(9))]);
@@ -105,7 +106,8 @@ fn pending_streams_span_several_wakes() {
             planner.plan(&cluster.state.view(), &ends, 1, no_leader_check),
             [Action::Deliver(id, generation)]
         );
-        let (acks, tails) = (tails.iter().copied().collect(), Tails::new());
+        let acks = tails.iter().copied().collect();
+        let tails = Tails::new();
         let ack = Ack { subscription: id, generation, wake: 1, acks, done: true, next: 2, tails, now_ms: 2 };
         cluster.propose(me, Command::Subscribe(Subscribe::Ack(ack)));
     }
@@ -118,7 +120,8 @@ fn pending_streams_span_several_wakes() {
 #[test]
 fn leader_reissues_wakes_of_ended_sessions() {
     let mut cluster = three();
-    let (owner, leader) = (session(1, 10), session(2, 10));
+    let owner = session(1, 10);
+    let leader = session(2, 10);
     let stream = cluster.open_stream(owner, "/a");
     let id = subscribe(&mut cluster, "s");
     wake(&mut cluster, owner, id, vec![(stream, Position(5))], 1);

@@ -56,7 +56,8 @@ pub async fn run(inner: Arc<Inner>, streams: Streams, leads: impl Fn() -> bool) 
                 continue;
             }
             busy.insert(key);
-            let (inner, streams) = (inner.clone(), streams.clone());
+            let inner = inner.clone();
+            let streams = streams.clone();
             tasks.spawn(async move {
                 match action {
                     Action::Deliver(id, generation) => inner.deliver(&streams, id, generation).await,
@@ -93,7 +94,8 @@ impl Inner {
     /// Issues a wake, unless a concurrent proposal already did.
     async fn wake(&self, subscription: SubscriptionId, tails: Tails) {
         let abandons = self.log.view().subscription(subscription).is_some_and(|it| it.wake.is_some());
-        let (wake, now_ms) = (self.env.entropy.u128(), self.agreed_ms().await);
+        let wake = self.env.entropy.u128();
+        let now_ms = self.agreed_ms().await;
         let timeout = self.log.view().subscription(subscription).and_then(|it| errors::timeout(it, now_ms));
         match self.propose(Subscribe::Wake { subscription, wake, tails, now_ms }).await {
             Ok((answer, true)) => {

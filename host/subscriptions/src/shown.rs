@@ -89,7 +89,8 @@ fn unread_in_turn(view: &View, subscription: &Subscription, limit: usize) -> Vec
 /// Rotates a list longer than `limit` by generation, so that busy streams at the front cannot starve the
 /// rest.
 fn rotate<T>(all: impl Iterator<Item = T> + Clone, generation: u64, limit: usize) -> impl Iterator<Item = T> {
-    let (count, turn) = (all.clone().count(), usize::try_from(generation).unwrap_or_default());
+    let count = all.clone().count();
+    let turn = usize::try_from(generation).unwrap_or_default();
     let begin = if count > limit { turn.wrapping_mul(limit) % count } else { 0 };
     all.clone().skip(begin).chain(all.take(begin))
 }
@@ -194,7 +195,8 @@ mod tests {
             let subscription = woken(&mut cluster, busy[0]);
             let mut seen = BTreeSet::new();
             for generation in 1..=3 {
-                let (start, end) = (Position(5 * (generation - 1)), Position(5 * generation));
+                let start = Position(5 * (generation - 1));
+                let end = Position(5 * generation);
                 if committed {
                     let object = ObjectKey { session: ME, number: generation };
                     let run = Some(Run { start, end, object, offset: 0, crc: 0, written: 0 });
@@ -209,7 +211,8 @@ mod tests {
                     let outcome = cluster.propose(ME, Command::Commit { runs, trim: WalSeq(generation) });
                     assert_eq!(outcome, Outcome::Applied(Answer::Refused(Vec::new())));
                 }
-                let (view, tails) = (cluster.state.view(), Tails::from(busy.map(|stream| (stream, end))));
+                let view = cluster.state.view();
+                let tails = Tails::from(busy.map(|stream| (stream, end)));
                 let shown = streams(&view, view.subscription(subscription).unwrap(), &tails, 1).remove(0);
                 seen.insert(shown.id);
                 let wake = u128::from(generation);

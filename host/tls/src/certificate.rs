@@ -86,7 +86,8 @@ impl Certificate {
     pub fn watch(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut loaded = self.initial.clone();
-            let (mut previous, mut reported) = (None, None);
+            let mut previous = None;
+            let mut reported = None;
             loop {
                 self.env.clock.sleep(POLL_INTERVAL).await;
                 let this = self.clone();

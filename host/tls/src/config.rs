@@ -65,7 +65,8 @@ pub struct Config {
 impl Contents {
     /// Reads the files. Blocks.
     pub fn read(env: &Env, files: &Files) -> Result<Contents> {
-        let (cert, key) = (PemFile::read(env, &files.cert)?, PemFile::read(env, &files.key)?);
+        let cert = PemFile::read(env, &files.cert)?;
+        let key = PemFile::read(env, &files.key)?;
         let (ca, address) = match &files.role {
             Role::Client => (None, None),
             Role::Peer { ca, address } => (Some(PemFile::read(env, ca)?), address.clone()),
@@ -125,7 +126,8 @@ impl Contents {
         chain: Vec<CertificateDer<'static>>,
         provider: &CryptoProvider,
     ) -> Result<Arc<SingleCertAndKey>> {
-        let (cert, key) = (self.cert.name(), self.key.name());
+        let cert = self.cert.name();
+        let key = self.key.name();
         let signer = provider.key_provider.load_private_key(self.key.key()?).map_err(|_| {
             anyhow!("cannot use the key in {key}: expected RSA of at least 2048 bits, ECDSA or Ed25519")
         })?;

@@ -93,7 +93,9 @@ impl Collector {
 #[async_trait::async_trait]
 impl HttpClient for Collector {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
-        let (env, endpoint, timeout) = (&self.env, &self.endpoint, self.timeout);
+        let env = &self.env;
+        let endpoint = &self.endpoint;
+        let timeout = self.timeout;
         let result = env.timeout(timeout, headwater_node_outbound::send(env, &endpoint.0, request)).await;
         let result = result.unwrap_or_else(|| Err(anyhow::anyhow!("timed out after {timeout:?}")));
         match (&result, self.is_failing.swap(result.is_err(), Relaxed)) {

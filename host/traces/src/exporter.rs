@@ -40,7 +40,8 @@ impl Exporter {
             .with_retry_policy(RetryPolicy::disabled())
             .build()?;
         otlp.set_resource(resource);
-        let ((stop, stopped), mut task) = (oneshot::channel(), JoinSet::new());
+        let (stop, stopped) = oneshot::channel();
+        let mut task = JoinSet::new();
         task.spawn(critical("trace-exporter", run(env.clone(), queue, otlp, collector.clone(), stopped)));
         Ok(Exporter { env, collector, stop, task })
     }
@@ -73,7 +74,8 @@ async fn run(
             () = env.clock.sleep(EXPORT_INTERVAL) => false,
         };
         let spans = queue.take();
-        let (length, counters) = (spans.len() as u64, &queue.counters);
+        let length = spans.len() as u64;
+        let counters = &queue.counters;
         if length > 0 {
             let is_exported = otlp.export(spans).await.is_ok();
             let dropped = if is_exported { collector.rejected_spans().min(length) } else { length };

@@ -89,7 +89,8 @@ async fn spans_that_the_collector_rejects_count_as_dropped() {
 #[tokio::test(start_paused = true)]
 async fn the_caller_decides_sampling_unless_its_context_is_invalid() {
     let trace = "00-000000000000000000000000000000ab-";
-    let (sampled, unsampled) = (format!("{trace}00000000000000cd-01"), format!("{trace}00000000000000cd-00"));
+    let sampled = format!("{trace}00000000000000cd-01");
+    let unsampled = format!("{trace}00000000000000cd-00");
     for (ratio, parent, flags) in
         [(0.0, &*sampled, "-01"), (1.0, &*unsampled, "-00"), (0.0, "invalid", "-00"), (1.0, "invalid", "-01")]
     {

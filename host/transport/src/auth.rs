@@ -92,7 +92,10 @@ impl Auth {
             value.to_str().ok().map(str::to_owned)
         };
         let reject = |status, text| Err(AuthError { status, text });
-        let (version, cluster, token, to) = (take(VERSION), take(CLUSTER), take(TOKEN), take(TO));
+        let version = take(VERSION);
+        let cluster = take(CLUSTER);
+        let token = take(TOKEN);
+        let to = take(TO);
         let from = take(FROM).as_deref().and_then(sender);
         let max_version = take(MAX_VERSION).and_then(|max| max.parse().ok()).unwrap_or(V14);
         let Some(protocol) = version else {
@@ -192,7 +195,9 @@ mod tests {
     #[test]
     fn finalized_member_rejects_old_builds_and_informs_lagging_ones() {
         let auth = |secret, max| with_version(1, secret, 7, 1, max);
-        let (old, lagging, finalized) = (auth(b"a", 14), auth(b"a", 15), auth(b"a", 15));
+        let old = auth(b"a", 14);
+        let lagging = auth(b"a", 15);
+        let finalized = auth(b"a", 15);
         finalized.format.raise(15);
         for (from, to) in [(&old, &lagging), (&lagging, &old), (&lagging, &finalized)] {
             assert_eq!(check(from, None, to), Ok(()));
@@ -210,7 +215,8 @@ mod tests {
     #[test]
     fn a_byte_order_mark_is_sent_but_not_required() {
         let auth = |secret: &str| latest(1, secret.as_bytes(), 7, 1);
-        let (plain, marked) = (auth("a"), auth("\u{feff}a"));
+        let plain = auth("a");
+        let marked = auth("\u{feff}a");
         assert_eq!((check(&plain, None, &marked), check(&marked, None, &plain)), (Ok(()), Ok(())));
         assert_eq!(check(&auth("\u{feff}b"), None, &marked), Err(StatusCode::UNAUTHORIZED));
         assert_eq!(check(&auth(""), None, &auth("\u{feff}")), Err(StatusCode::UNAUTHORIZED));

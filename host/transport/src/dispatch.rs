@@ -89,7 +89,8 @@ mod tests {
             let identity = Identity { cluster: ClusterId(1), member, process: 1, max_version: LATEST };
             Transport::new(world.env(name), identity, Settings::default())
         };
-        let (client, server) = (transport("n1", 1), transport("n2", 2));
+        let client = transport("n1", 1);
+        let server = transport("n2", 2);
         let listener = world.env("n2").net.bind("127.0.0.1:7000".parse().unwrap()).await.unwrap();
         let stop = watch::Sender::new(false);
         tokio::spawn(server.serve(listener, stop.subscribe()));

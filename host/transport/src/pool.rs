@@ -237,7 +237,8 @@ impl Pool {
             _ = severed.wait_for(|severed| *severed) => return Err(CONNECT_TIMED_OUT.to_owned()),
             dialled = dial => dialled?,
         };
-        let (closures, address) = (self.closures.clone(), address.to_owned());
+        let closures = self.closures.clone();
+        let address = address.to_owned();
         tokio::spawn(async move {
             if let Err(error) = connection.await {
                 tracing::debug!(%error, "peer connection ended");
@@ -297,7 +298,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn cancelled_requests_replace_a_dead_connection() {
         let world = World::new(7);
-        let (env, peer) = (world.env("n1"), world.env("n2"));
+        let env = world.env("n1");
+        let peer = world.env("n2");
         let counters = Arc::<Counters>::default();
         let identity = Identity { cluster: ClusterId(1), member: 1, process: 1, max_version: LATEST };
         let pool =

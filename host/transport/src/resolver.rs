@@ -75,7 +75,9 @@ impl Resolver {
     async fn look_up(&self, name: &str) -> io::Result<Vec<IpAddr>> {
         let host = self.host(name);
         if let Ok(lookup) = host.lookup.clone().try_lock_owned() {
-            let (env, host, name) = (self.env.clone(), host.clone(), name.to_owned());
+            let env = self.env.clone();
+            let host = host.clone();
+            let name = name.to_owned();
             // In a task, so that a slow result still serves the next connection.
             tokio::spawn(async move {
                 let result = env.net.resolve(&name).await;
@@ -119,7 +121,8 @@ impl Resolver {
     }
 
     async fn connect_by_name(&self, name: &str, port: u16) -> io::Result<Box<dyn Connection>> {
-        let (host, addresses) = (self.host(name), self.look_up(name).await?);
+        let host = self.host(name);
+        let addresses = self.look_up(name).await?;
         let mut current = pin!(self.dial(&host, &addresses, port));
         // One of several DNS servers may still have the address that a peer has left.
         let previous = host.known.lock().connected.filter(|address| !addresses.contains(address));

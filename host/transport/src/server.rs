@@ -70,7 +70,8 @@ impl Server {
             }
         };
         let service = service_fn(|mut request: Request<Incoming>| {
-            let (server, checked) = (self.clone(), self.auth.check(request.headers_mut()));
+            let server = self.clone();
+            let checked = self.auth.check(request.headers_mut());
             authenticated.fetch_or(checked.is_ok(), Relaxed);
             async move {
                 let response = match checked {

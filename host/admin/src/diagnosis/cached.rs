@@ -26,7 +26,8 @@ impl<K: PartialEq + Send + 'static, T: Clone + Send + 'static> Cached<K, T> {
         {
             return value.clone();
         }
-        let (clock, lifetime) = (env.clock.clone(), self.lifetime);
+        let clock = env.clock.clone();
+        let lifetime = self.lifetime;
         let refreshing = tokio::spawn(async move {
             let value = refresh.await;
             *slot = Some((key, value.clone(), clock.monotonic() + lifetime));
@@ -48,7 +49,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn callers_share_a_refresh_until_it_expires_or_the_key_changes() {
-        let (env, second) = (World::new(1).env("n1"), Duration::from_secs(1));
+        let env = World::new(1).env("n1");
+        let second = Duration::from_secs(1);
         let cached = Cached::new(second);
         let slowly = |value: u8| -> BoxFuture<'static, u8> {
             let clock = env.clock.clone();

@@ -111,7 +111,9 @@ pub fn problem(node: Option<NodeId>, Finding { code, is_error, message, remedy }
 }
 
 fn quorum_lost(evidence: &Evidence<'_>) -> Option<ClusterProblem> {
-    let (here, mut missing, voters) = (evidence.here, evidence.missing_voters(), evidence.voters.len());
+    let here = evidence.here;
+    let mut missing = evidence.missing_voters();
+    let voters = evidence.voters.len();
     if evidence.needs_restore() {
         let lost = nodes(&Vec::from_iter(evidence.lost.nodes().iter().copied()));
         let message = format!(
@@ -142,7 +144,8 @@ fn quorum_lost(evidence: &Evidence<'_>) -> Option<ClusterProblem> {
 }
 
 fn quorum_at_risk(evidence: &Evidence<'_>) -> Option<ClusterProblem> {
-    let (missing, voters) = (evidence.missing_voters(), evidence.voters.len());
+    let missing = evidence.missing_voters();
+    let voters = evidence.voters.len();
     let reachable = voters - missing.len();
     let message =
         format!("only {reachable} of {voters} voters are reachable, so one more failure loses the quorum");
@@ -197,7 +200,8 @@ fn unreachable_nodes(evidence: &Evidence<'_>) -> impl Iterator<Item = ClusterPro
     let members = members.filter(move |(node, _)| !(has_lost_quorum && evidence.is_lost(**node)));
     members.filter_map(move |(&node, response)| {
         let Response::Unreachable(cause) = response else { return None };
-        let (is_voter, has_session) = (voters.contains(&node), view.session_of(node).is_some());
+        let is_voter = voters.contains(&node);
+        let has_session = view.session_of(node).is_some();
         let role = match (is_voter, has_session) {
             (true, true) => " (a voter)",
             (true, false) => " (an evicted voter)",
@@ -302,7 +306,8 @@ fn from_metadata(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
                       or with `headwater stream NAME --accept-loss`";
         warning("appends_in_doubt", message, remedy)
     });
-    let (refused, rolled_back) = (refused_streams(view), rolled_back(evidence));
+    let refused = refused_streams(view);
+    let rolled_back = rolled_back(evidence);
     let is_excluded = |node: &Node| node.draining || node.slots == 0;
     let sessions = || view.registered_nodes();
     let no_candidate = (sessions().next().is_some() && sessions().all(is_excluded)).then(|| {
@@ -315,7 +320,8 @@ fn from_metadata(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
     });
     // A new cluster gets its version just before its first node.
     let unfinalized = (view.version() < version::LATEST && view.nodes().next().is_some()).then(|| {
-        let (current, latest) = (view.version(), version::LATEST);
+        let current = view.version();
+        let latest = version::LATEST;
         let message = format!("the cluster is at version {current}, but node {} supports {latest}", evidence.here);
         let remedy = "once `headwater upgrade status` shows that all nodes support it, run `headwater upgrade finalize`";
         warning("upgrade_unfinalized", message, remedy)

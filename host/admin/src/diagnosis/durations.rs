@@ -46,7 +46,8 @@ mod tests {
 
     #[test]
     fn an_interruption_restarts_the_duration() {
-        let (mut onsets, seconds) = (Onsets::default(), Duration::from_secs);
+        let mut onsets = Onsets::default();
+        let seconds = Duration::from_secs;
         onsets.update(vec![NoLeader, Behind], seconds(10));
         assert_eq!(onsets.update(vec![NoLeader], seconds(11)), [(NoLeader, seconds(1))].into());
         let durations = onsets.update(vec![NoLeader, Behind], seconds(15));

@@ -304,7 +304,8 @@ fn stuck_transfers(facts: &Facts) -> Option<Finding> {
 
 fn certificate(certificate: &CertificateStatus, now_ms: u64) -> Vec<Finding> {
     let flag = if certificate.role == "peer" { "--peer-tls-cert" } else { "--tls-cert" };
-    let (expires, now) = (Duration::from_secs(certificate.expires), Duration::from_millis(now_ms));
+    let expires = Duration::from_secs(certificate.expires);
+    let now = Duration::from_millis(now_ms);
     let remedy = format!("replace the file of {flag} and its key; the node reloads them without a restart");
     let name = format!("its {} certificate", certificate.role);
     let expiry = match expires.checked_sub(now) {

@@ -126,7 +126,8 @@ impl Diagnosis {
             self.durations();
             self.sources.notices.sample(env.clock.monotonic());
             self.history.lock().record(env.clock.monotonic(), || self.traffic());
-            let (faults, since_ms) = (policies.faults(active.policy), env.now_ms());
+            let faults = policies.faults(active.policy);
+            let since_ms = env.now_ms();
             let replaced = metadata.wait_for(|view| view.active_policy().index != active.index);
             if env.timeout(SAMPLE_INTERVAL, replaced).await.is_some() {
                 return;
@@ -172,7 +173,8 @@ impl Diagnosis {
     /// Reports on this node within a second. Tests the store if nothing else has just written to it.
     pub fn report(&self) -> BoxFuture<'_, NodeReport> {
         Box::pin(async {
-            let (env, store) = (&self.sources.env, self.sources.stores.main.clone());
+            let env = &self.sources.env;
+            let store = self.sources.stores.main.clone();
             let test = self.store_test.get(env, (), Box::pin(async move { store.update_condition().await }));
             env.timeout(STORE_TEST_WAIT, join3(test, self.test_wal_stores(), self.recheck_lost_data())).await;
             let facts = self.facts();
@@ -196,7 +198,8 @@ impl Diagnosis {
     }
 
     async fn test_wal_stores(&self) {
-        let (stores, view) = (self.sources.stores.clone(), self.sources.metadata.view());
+        let stores = self.sources.stores.clone();
+        let view = self.sources.metadata.view();
         let failures = self.wal_store_failures.clone();
         let test = async move {
             let own = async {
@@ -232,7 +235,8 @@ impl Diagnosis {
 
     fn growth(&self) -> Growth {
         let DiagnosisSources { env, metadata, stores, movement, frontend, .. } = &self.sources;
-        let (view, now) = (metadata.view(), env.clock.monotonic());
+        let view = metadata.view();
+        let now = env.clock.monotonic();
         Growth {
             used_memory: headwater_node_control::used_memory(env),
             memory_limit: stores.main.memory().limit(),
@@ -268,7 +272,8 @@ impl Diagnosis {
     }
 
     fn policy_facts(&self, view: &View) -> PolicyFacts {
-        let (policies, active) = (&self.sources.policies, view.active_policy());
+        let policies = &self.sources.policies;
+        let active = view.active_policy();
         let (failure, now) = (self.policy_failure.lock(), self.sources.env.clock.monotonic());
         let failure = failure.as_ref().filter(|it| it.activation == active.index && now < it.expires);
         let violations = self.sources.movement.balance().violations;

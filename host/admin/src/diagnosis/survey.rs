@@ -58,7 +58,8 @@ pub async fn survey(state: &Arc<AdminState>) -> Arc<Survey> {
 }
 
 async fn collect(state: Arc<AdminState>) -> Arc<Survey> {
-    let (metadata, view) = (&state.metadata, state.metadata.view());
+    let metadata = &state.metadata;
+    let view = state.metadata.view();
     let voters: BTreeSet<NodeId> = metadata.status().voters.iter().map(|voter| voter.node).collect();
     // A member that has never registered may still be joining.
     let is_known = |node: &NodeId| view.node(*node).is_some() && !view.is_removed(*node);
@@ -70,7 +71,8 @@ async fn collect(state: Arc<AdminState>) -> Arc<Survey> {
         state.env.timeout(BARRIER_TIMEOUT, metadata.barrier()),
         metadata.lost_voters(),
     );
-    let (view, responses) = (metadata.view(), BTreeMap::from_iter(responses));
+    let view = metadata.view();
+    let responses = BTreeMap::from_iter(responses);
     let is_current = matches!(barrier, Some(Ok(())));
     let mut problems = cluster_rules::problems(&Evidence {
         now_ms: state.env.now_ms(),

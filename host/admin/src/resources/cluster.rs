@@ -23,8 +23,11 @@ use std::collections::BTreeSet;
     responses((status = 200, body = Cluster, description = "This node's view of the cluster.")),
 )]
 pub async fn get(LocalNode(state): LocalNode) -> Json<Cluster> {
-    let (view, status) = (state.metadata.view(), state.metadata.status());
-    let (totals, digests, active) = (view.totals(), view.digests(), view.active_policy());
+    let view = state.metadata.view();
+    let status = state.metadata.status();
+    let totals = view.totals();
+    let digests = view.digests();
+    let active = view.active_policy();
     let standing = match *state.metadata.standing().borrow() {
         ConsistencyStatus::Sound => Consistency::Consistent,
         ConsistencyStatus::Unsettled => Consistency::Unresolved,

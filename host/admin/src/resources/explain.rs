@@ -38,7 +38,8 @@ pub async fn get(
         Some(id) => Some(explain_node(&state, &view, Stream::clone(stream), NodeId(id)).await?),
         None => None,
     };
-    let (subject, here) = (stream.clone(), state.node);
+    let subject = stream.clone();
+    let here = state.node;
     let traffic = state.controller.traffic(&view).await.unwrap_or_default();
     let evaluation = state.controller.evaluate_for(Purpose::DryRun, &view, move |view, placement| {
         (evaluate(view, placement, &subject, here, &traffic), group(view, placement, &subject))
@@ -141,7 +142,8 @@ fn evaluate(
 ) -> (PlacementDecision, Option<String>) {
     let is_assigned = matches!(stream.ownership, Ownership::Placed(_) | Ownership::Opened(_));
     let owner = stream.ownership.last_node().filter(|_| is_assigned);
-    let (trigger, active) = (view.trigger_for(stream), view.active_policy());
+    let trigger = view.trigger_for(stream);
+    let active = view.active_policy();
     let decision = planner::explain(view, placement, stream, traffic)
         .unwrap_or_else(|| view.decide(placement, here, stream, &view.choices(), trigger));
     let violation = owner.and_then(|owner| view.permits(placement, stream, owner).err());

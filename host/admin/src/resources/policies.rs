@@ -142,7 +142,8 @@ pub async fn store(
         policy_settings::require_version(&*latest_view(state).await, V16, "a policy with a fuel budget")?;
     }
     let Report { description, size, .. } = checked.report;
-    let (digest, built_in) = (headwater_policy::digest_of(&component), headwater_policy::builtin().0);
+    let digest = headwater_policy::digest_of(&component);
+    let built_in = headwater_policy::builtin().0;
     let view = state.metadata.view();
     if digest != built_in && view.policy_by_name(&name).is_some_and(|policy| policy.digest == built_in) {
         return Err(Problem::conflict(format!(
@@ -195,7 +196,8 @@ pub async fn run_validation<T: Send + 'static>(
     check: impl FnOnce(&Policies, usize, &dyn Fn() -> bool) -> T + Send + 'static,
 ) -> Result<T, Problem> {
     let nodes = state.metadata.view().sessions().count();
-    let (policies, clock) = (state.policies.clone(), state.env.clock.clone());
+    let policies = state.policies.clone();
+    let clock = state.env.clock.clone();
     let lock = VALIDATION_LOCK.lock().await;
     let task = state.env.spawn_blocking(move || {
         let _lock = lock;

@@ -18,14 +18,16 @@ const MAX_FAILURES: usize = 64;
 )]
 pub async fn list(LocalNode(state): LocalNode) -> Json<PolicyFailures> {
     let view = state.metadata.view();
-    let (mut by_id, mut missing_nodes) = (BTreeMap::new(), Vec::new());
+    let mut by_id = BTreeMap::new();
+    let mut missing_nodes = Vec::new();
     for (node, result) in state.peers.policy_failures().await {
         missing_nodes.extend(result.is_err().then_some(node.0));
         for failure in result.unwrap_or_default() {
             let id = failure.id();
             let Failure { policy, at_ms, cause, message, input, scenario } = failure;
             let merged = by_id.entry(id.clone()).or_insert_with(|| {
-                let (digest, name) = (policy.to_string(), policy_name(&view, policy));
+                let digest = policy.to_string();
+                let name = policy_name(&view, policy);
                 PolicyFailure { id, at_ms, nodes: Vec::new(), digest, name, cause, message, input, scenario }
             });
             merged.at_ms = merged.at_ms.max(at_ms);

@@ -87,7 +87,8 @@ fn describe(policy: Digest, streams: u64, preview: &preview::Preview, warnings: 
         nodes.entry(*owner).and_modify(|node| node.before[column] += 1);
         nodes.entry(target(*owner, stream)).and_modify(|node| node.after[column] += 1);
     }
-    let (evaluated, moves) = (assigned.len() as u64, plan.steps.len() as u64);
+    let evaluated = assigned.len() as u64;
+    let moves = plan.steps.len() as u64;
     let before = assigned.iter().map(|(owner, stream)| (stream.id, *owner));
     let after = assigned.iter().map(|(owner, stream)| (stream.id, target(*owner, stream)));
     let missing = traffic.missing.first().filter(|_| view.version() >= V16);

@@ -251,7 +251,9 @@ async fn compare<T: Send + 'static>(
     time: Duration,
     work: impl FnOnce(&Policies, &View, &View, &dyn Fn() -> bool) -> T + Send + 'static,
 ) -> Result<T, Problem> {
-    let (active, next, clock) = (active.clone(), next.clone(), state.env.clock.clone());
+    let active = active.clone();
+    let next = next.clone();
+    let clock = state.env.clock.clone();
     let task = run_validation(state, move |policies, _, _| {
         // Until it is compiled, the active policy seems to refuse everything, so nothing would be a regression.
         if let Some(policy) = active.asked_policy()
@@ -274,7 +276,8 @@ fn summary(streams: &Findings, requests: &Findings) -> String {
     let remaining = streams.remaining + requests.remaining;
     let regressions = streams.regressions.iter().chain(&requests.regressions);
     let noun = if streams.is_made_up { "made-up stream" } else { "stream" };
-    let (streams, requests) = (tried(streams, noun), tried(requests, "request"));
+    let streams = tried(streams, noun);
+    let requests = tried(requests, "request");
     let effects = regressions.map(|Regression { kind, count, .. }| match kind {
         RegressionKind::Refused => format!("refuse {count} of {streams}"),
         RegressionKind::PlacementFailed => format!("fail on {count} of {streams}"),

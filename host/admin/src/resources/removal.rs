@@ -88,7 +88,8 @@ async fn view_with_node(state: &AdminState, id: NodeId) -> Result<Arc<View>, Pro
              `headwater doctor` names"
         ))
     })?;
-    let (view, status) = (state.metadata.view(), state.metadata.status());
+    let view = state.metadata.view();
+    let status = state.metadata.status();
     let is_member = status.voters.iter().chain(&status.learners).any(|member| member.node == id);
     if !is_member && view.node(id).is_none() && !view.is_removed(id) {
         return Err(Problem::absent(format!("node {id} not found")));

@@ -66,7 +66,8 @@ pub async fn stop(LocalNode(state): LocalNode) -> Result<Json<NoShadowPolicy>, P
 pub async fn report(LocalNode(state): LocalNode) -> Json<ShadowReport> {
     let view = state.metadata.view();
     let Some(policy) = view.active_policy().shadow else { return Json(ShadowReport::default()) };
-    let (mut total, mut nodes) = (Findings::default(), Vec::new());
+    let mut total = Findings::default();
+    let mut nodes = Vec::new();
     for (node, result) in state.peers.findings().await {
         if let Some((_, findings)) = result.ok().filter(|(digest, _)| *digest == policy) {
             total.add(findings);

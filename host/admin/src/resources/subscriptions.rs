@@ -31,7 +31,8 @@ pub async fn list(LocalNode(state): LocalNode) -> Json<Vec<Subscription>> {
     let view = state.metadata.view();
     let now_ms = state.metadata.lease().earliest_ms().unwrap_or_else(|| state.env.now_ms());
     let describe_all = move || {
-        let (mut backlogs, mut errors) = (backlog::measure(&view, &tails), newest(errors));
+        let mut backlogs = backlog::measure(&view, &tails);
+        let mut errors = newest(errors);
         let subscriptions = view.subscriptions().map(|subscription| {
             let measured = backlogs.remove(&subscription.id).unwrap_or_default();
             let backlog = describe_backlog(&view, subscription, &measured, has_all_tails);
@@ -65,7 +66,8 @@ fn describe(
         Delivery::Webhook(url) => (DeliveryKind::Webhook, url),
         Delivery::WakeStream(path) => (DeliveryKind::PullWake, path),
     };
-    let (interest, retry) = (&subscription.interest, subscription.retry);
+    let interest = &subscription.interest;
+    let retry = subscription.retry;
     Subscription {
         root: interest.root.to_string(),
         id: subscription.name.to_string(),

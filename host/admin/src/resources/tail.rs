@@ -101,7 +101,8 @@ fn page_request(view: &View, stream: &Stream, request: &TailRequest) -> Result<O
     let not_a_time = || Problem::bad("`since` must be an RFC 3339 time, such as 2030-01-31T12:00:00Z");
     let since_ms =
         request.since.as_deref().map(|text| time::parse(text).ok_or_else(not_a_time)).transpose()?;
-    let (from, before) = (position(&request.offset)?, position(&request.before)?);
+    let from = position(&request.offset)?;
+    let before = position(&request.before)?;
     Ok(Some(PageRequest { stream: stream.id, from, since_ms, before, limit }))
 }
 
@@ -124,7 +125,8 @@ async fn read_page(
         Err(PageError::Moved(owner)) => ask(owner).await,
         page => page,
     };
-    let (page, lineage) = (page.map_err(|error| problem(stream, error))?, Lineage::of(view, stream));
+    let page = page.map_err(|error| problem(stream, error))?;
+    let lineage = Lineage::of(view, stream);
     let messages = page.messages.iter().map(|message| Message {
         offset: offset::encode(&lineage, message.start),
         size: message.size,

@@ -76,7 +76,8 @@ fn lifetime_ms(text: &str) -> Result<u64, String> {
     responses((status = 200, body = TokenList, description = "The tokens, without their secrets.")),
 )]
 pub async fn list(LocalNode(state): LocalNode) -> Json<TokenList> {
-    let (view, now_ms) = (latest_view(&state).await, state.env.now_ms());
+    let view = latest_view(&state).await;
+    let now_ms = state.env.now_ms();
     let mut tokens: Vec<_> = view.tokens().collect();
     tokens.sort_by_key(|(_, token)| token.created_ms);
     Json(TokenList { tokens: tokens.into_iter().map(|(id, token)| describe(id, token, now_ms)).collect() })

@@ -32,7 +32,8 @@ const MIN_VIA_SHARE: f64 = 0.005;
 pub async fn get(LocalNode(state): LocalNode, Query(query): Query<TopQuery>) -> Result<Json<Top>, Problem> {
     require_statistics(&state.metadata.view())?;
     let traffic = state.peers.traffic().await;
-    let (view, time) = (state.metadata.view(), state.env.now_ms());
+    let view = state.metadata.view();
+    let time = state.env.now_ms();
     Ok(Json(state.env.blocking(move || rank(&view, &traffic, &query, time)).await))
 }
 
@@ -81,7 +82,8 @@ impl Sum {
 }
 
 fn rank(view: &View, traffic: &ClusterTraffic, query: &TopQuery, time: u64) -> Top {
-    let (prefix, limit) = (query.prefix.as_deref().unwrap_or_default(), query.limit.unwrap_or(DEFAULT_LIMIT));
+    let prefix = query.prefix.as_deref().unwrap_or_default();
+    let limit = query.limit.unwrap_or(DEFAULT_LIMIT);
     let prefix = canonical_prefix(prefix);
     let streams = traffic.streams.iter().filter_map(|(id, traffic)| {
         let stream = view.stream(*id).filter(|stream| stream.name.starts_with(&prefix))?;
@@ -163,7 +165,8 @@ fn describe_stream(stream: &Active<'_>) -> TopStream {
         .iter()
         .filter(|(_, rates)| is_notable(rates))
         .map(|(node, rates)| Arrivals { node: node.0, rates: describe(*rates) });
-    let (name, owner) = (stream.name.to_owned(), stream.owner.map(|owner| owner.0));
+    let name = stream.name.to_owned();
+    let owner = stream.owner.map(|owner| owner.0);
     TopStream { name, owner, rates, forwarded, via: via.collect() }
 }
 

@@ -23,7 +23,8 @@ use std::time::Duration;
     responses((status = 200, body = Traffic, description = "The counters of all reachable nodes.")),
 )]
 pub async fn get(LocalNode(state): LocalNode) -> Json<Traffic> {
-    let (mut nodes, mut missing_nodes) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
+    let mut missing_nodes = Vec::new();
     for (node, response) in &survey(&state).await.responses {
         match response.report() {
             Some(report) => nodes.push(describe(*node, report.time_ms, &report.traffic)),
@@ -43,7 +44,8 @@ pub async fn get(LocalNode(state): LocalNode) -> Json<Traffic> {
     responses((status = 200, body = TrafficHistory, description = "The counters of all reachable nodes."), Conflict),
 )]
 pub async fn history(LocalNode(state): LocalNode) -> Result<Json<TrafficHistory>, Problem> {
-    let (view, now_ms) = (state.metadata.view(), state.env.now_ms());
+    let view = state.metadata.view();
+    let now_ms = state.env.now_ms();
     super::top::require_statistics(&view)?;
     let nodes: Vec<_> =
         state.metadata.present_nodes().into_iter().filter(|node| !view.is_removed(*node)).collect();

@@ -62,7 +62,8 @@ pub async fn finalize(LocalNode(state): LocalNode) -> Result<Json<FinalizeRespon
 }
 
 async fn wait_for_archive(state: &AdminState) -> Result<(), NotArchived> {
-    let (index, deadline) = (state.metadata.view().index(), state.env.clock.monotonic() + ARCHIVE_TIMEOUT);
+    let index = state.metadata.view().index();
+    let deadline = state.env.clock.monotonic() + ARCHIVE_TIMEOUT;
     loop {
         // Fails only by timing out, so no backoff is needed.
         let result = state.metadata.archive(index).await;

@@ -76,7 +76,8 @@ fn timed(
     driver: &Driver,
     mut write: impl FnMut(u64) -> anyhow::Result<()>,
 ) -> anyhow::Result<Measurement> {
-    let (begin, mut row) = (driver.env.clock.monotonic(), Measurement::default());
+    let begin = driver.env.clock.monotonic();
+    let mut row = Measurement::default();
     for iteration in 0.. {
         let start = driver.env.clock.monotonic();
         if start - begin >= args.duration / 2 || driver.stop.is_cancelled() {

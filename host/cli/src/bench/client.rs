@@ -72,7 +72,8 @@ pub struct Connection {
 impl Connection {
     /// Creates a client that connects on first use.
     pub fn new(env: &Env) -> Connection {
-        let (env, roots) = (env.clone(), Roots::default());
+        let env = env.clone();
+        let roots = Roots::default();
         Connection {
             forwarded_for: None,
             headers: None,
@@ -111,7 +112,8 @@ impl Connection {
     }
 
     async fn follow(&mut self, method: &Method, url: &str, body: Bytes) -> anyhow::Result<Response> {
-        let (mut url, mut has_renewed) = (url.to_owned(), false);
+        let mut url = url.to_owned();
+        let mut has_renewed = false;
         for _ in 0..=MAX_REDIRECTS {
             let sent = self.authorization();
             match self.send(method, &url, body.clone()).await? {

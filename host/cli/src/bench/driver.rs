@@ -142,7 +142,8 @@ impl Run {
         mut connection: Connection,
         mut operation: impl Operation,
     ) -> Measurement {
-        let (mut result, total) = (Measurement::default(), self.schedule.total());
+        let mut result = Measurement::default();
+        let total = self.schedule.total();
         // Checking a token locks it, so each worker has its own.
         let stop = self.driver.stop.child_token();
         for own in (worker..).step_by(self.driver.connections) {

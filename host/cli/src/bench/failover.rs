@@ -105,7 +105,8 @@ impl Benchmark {
 
     /// Creates the stream and opens it on `owner`.
     async fn place(&self, stream: &str, owner: usize) -> anyhow::Result<()> {
-        let (mut client, node) = (Connection::new(&self.env), &self.cluster.nodes[owner]);
+        let mut client = Connection::new(&self.env);
+        let node = &self.cluster.nodes[owner];
         let url = url(node, stream);
         client.call(Method::PUT, &url, Bytes::new()).await?.expect(&[201])?;
         client.call(Method::POST, &url, Bytes::from_static(b"first")).await?.expect(&[200, 204])?;

@@ -48,7 +48,8 @@ mod tests {
     #[test]
     fn merged_quantiles_are_within_a_thousandth() {
         for unit in [Duration::from_micros(1), Duration::from_millis(1), Duration::from_secs(1)] {
-            let (mut fast, mut slow) = (Histogram::default(), Histogram::default());
+            let mut fast = Histogram::default();
+            let mut slow = Histogram::default();
             (1..=100).for_each(|n| fast.record(unit * n));
             (101..=1_000).for_each(|n| slow.record(unit * n));
             fast.merge(&slow);

@@ -21,10 +21,12 @@ impl Progress {
     /// Prints a line every second, with the rate during that second.
     pub async fn print(&self, env: &Env, label: &str, schedule: Schedule) -> Infallible {
         let start = env.clock.monotonic();
-        let (mut last_time, mut last_count) = (start, 0);
+        let mut last_time = start;
+        let mut last_count = 0;
         loop {
             env.clock.sleep(Duration::from_secs(1)).await;
-            let (now, succeeded) = (env.clock.monotonic(), self.succeeded.load(Relaxed));
+            let now = env.clock.monotonic();
+            let succeeded = self.succeeded.load(Relaxed);
             let position = match schedule.duration() {
                 Some(duration) => format!("{} of {} s", (now - start).as_secs(), duration.as_secs_f64()),
                 None => format!("{succeeded} of {}", schedule.total().unwrap_or_default()),

@@ -80,7 +80,8 @@ async fn measure(args: &ReadersArgs, env: &Env, node: &LocalNode, child: &Child)
         client.call(Method::PUT, &url(number), Bytes::new()).await?.expect(&[200, 201])?;
         client.call(Method::POST, &url(number), Bytes::from_static(b"first")).await?.expect(&[204])?;
     }
-    let (memory_before, files) = (memory(env, &process)?, open_files(env, &process)?);
+    let memory_before = memory(env, &process)?;
+    let files = open_files(env, &process)?;
     let mut readers: Vec<Box<dyn Socket>> = Vec::with_capacity(args.readers);
     while readers.len() < args.readers {
         let from = readers.len();

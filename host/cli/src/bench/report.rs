@@ -80,8 +80,8 @@ impl Report {
             ratios.push(("append rate / bare HTTP rate".to_owned(), append.rate() / bare.rate()));
             for put in ["flushed put of 4 KiB", "flushed overwrite of 4 KiB"] {
                 if let Some(put_row) = row(put) {
-                    let (latency, baseline) =
-                        (append.latencies.quantile(0.5), put_row.latencies.quantile(0.5));
+                    let latency = append.latencies.quantile(0.5);
+                    let baseline = put_row.latencies.quantile(0.5);
                     let ratio = latency.as_secs_f64() / baseline.as_secs_f64().max(1e-9);
                     ratios.push((format!("append p50 / {put} p50"), ratio));
                 }

@@ -95,8 +95,8 @@ pub async fn run(args: RoutingArgs, env: Env) -> anyhow::Result<Exit> {
     let mut clusters = Vec::new();
     let results = async {
         for number in 0..VARIANTS.len() as u16 {
-            let (dir, port) =
-                (args.dir.join(format!("cluster-{number}")), args.port.saturating_add(2 * number));
+            let dir = args.dir.join(format!("cluster-{number}"));
+            let port = args.port.saturating_add(2 * number);
             let cluster = LocalCluster::prepare(&env, &dir, 2, port).await?.named_address("internal");
             clusters.push(cluster.serve_args(vec!["--trusted-proxy=127.0.0.1".to_owned()]).start()?);
         }
@@ -146,7 +146,8 @@ async fn measure(args: &RoutingArgs, env: &Env, clusters: &[LocalCluster]) -> an
         || clusters.iter().map(|it| cpu_time(env, &it.children[0])).collect::<Result<Vec<_>, _>>();
     // Appends run last, because they leave background work.
     for index in [0, 2, 1] {
-        let (workload, before) = (&mut workloads[index], cpu_times()?);
+        let workload = &mut workloads[index];
+        let before = cpu_times()?;
         note!("measuring: {}", workload.name);
         let passes = 0..usize::from(args.turns) * SLICES_PER_TURN;
         for variant in passes.flat_map(|pass| ORDER.map(|first| (first + pass) % VARIANTS.len())) {
@@ -181,7 +182,8 @@ fn rules_config() -> String {
 async fn streams(env: &Env, node: &LocalNode) -> anyhow::Result<(Vec<String>, Vec<String>)> {
     let (mut client, prefix) =
         (Connection::new(env), format!("http://{}/bench/{}", node.client, env.now_ms()));
-    let (mut own, mut others) = (Vec::new(), Vec::new());
+    let mut own = Vec::new();
+    let mut others = Vec::new();
     for number in 0..STREAMS {
         let url = format!("{prefix}/{number}");
         client.call(Method::PUT, &url, Bytes::new()).await?.expect(&[201])?;
@@ -196,11 +198,15 @@ async fn streams(env: &Env, node: &LocalNode) -> anyhow::Result<(Vec<String>, Ve
 async fn load(env: &Env, workload: &Workload, target: &mut Target) -> anyhow::Result<u64> {
     let (urls, body): (_, &'static [u8]) =
         if workload.method == Method::POST { (&target.own, &[b'x'; 1024]) } else { (&target.others, &[]) };
-    let (end, step) = (env.clock.monotonic() + SLICE, target.connections.len());
+    let end = env.clock.monotonic() + SLICE;
+    let step = target.connections.len();
     let mut workers = JoinSet::new();
     for (mut number, mut client) in target.connections.drain(..) {
-        let (env, urls, method) = (env.clone(), urls.clone(), workload.method.clone());
-        let (expected, unique_clients) = (workload.status, workload.unique_clients);
+        let env = env.clone();
+        let urls = urls.clone();
+        let method = workload.method.clone();
+        let expected = workload.status;
+        let unique_clients = workload.unique_clients;
         workers.spawn(async move {
             let mut requests = 0u64;
             while env.clock.monotonic() < end {

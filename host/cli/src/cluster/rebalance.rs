@@ -75,7 +75,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn progress_from_another_node_is_not_completion() {
         let server = MockServer::start().await;
-        let (client, env) = (server.admin_client(), server.client_env());
+        let client = server.admin_client();
+        let env = server.client_env();
         let serve = async {
             server.respond_json(&json!({ "planned": 2, "moves": [], "dry_run": false })).await;
             server.respond_json(&json!({ "running": false, "planned": 0, "done": 0, "failed": {} })).await;

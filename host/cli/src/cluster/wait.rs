@@ -16,7 +16,8 @@ const BLOCKED_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Waits for a transfer and returns the stream. Fails if it stays blocked or ends on another node.
 pub async fn for_transfer(client: &AdminClient, env: &Env, name: &str, to: u64) -> anyhow::Result<Value> {
-    let (mut last_reason, mut since) = (None, env.clock.monotonic());
+    let mut last_reason = None;
+    let mut since = env.clock.monotonic();
     loop {
         let body = client.poll(&paths::admin_stream(name)).await?;
         let stream: Stream = decode(&body)?;
@@ -54,7 +55,8 @@ fn delay_reason(name: &str, transfer: PendingTransfer, recovering_session: Optio
 
 /// Waits until a node has no streams and returns it. Fails if the drain is blocked and makes no progress.
 pub async fn for_drain(client: &AdminClient, env: &Env, id: u64) -> anyhow::Result<Value> {
-    let (mut last, mut since) = (None, env.clock.monotonic());
+    let mut last = None;
+    let mut since = env.clock.monotonic();
     loop {
         let body = client.poll(&paths::admin_node(id)).await?;
         let drain =
@@ -129,7 +131,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn result_keeps_fields_from_a_newer_server() {
         let server = MockServer::start().await;
-        let (client, env) = (server.admin_client(), server.client_env());
+        let client = server.admin_client();
+        let env = server.client_env();
         let node = json!({
             "id": 1, "epoch": 9, "state": "new-state", "slots": 1, "assigned": 0, "placed": 0, "opened": 0,
             "draining": true, "labels": {}, "new_field": 1,

@@ -57,7 +57,8 @@ impl Destination {
 
     /// Matches or appends the first of `records`, and returns their length.
     async fn write_some(&mut self, run: &Run, records: &Bytes) -> Result<usize> {
-        let (mut retry, mut limit) = (Retry::new(&run.env), self.batch_bytes);
+        let mut retry = Retry::new(&run.env);
+        let mut limit = self.batch_bytes;
         loop {
             // Reading before every append also finds other writers, and a TO that is FROM under another URL.
             self.look_ahead(run).await?;

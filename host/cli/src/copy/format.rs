@@ -107,7 +107,8 @@ impl Decoder {
         if self.format == Format::Bytes {
             return Ok(piece.clone());
         }
-        let (mut rest, mut records) = (&piece[..], Vec::new());
+        let mut rest = &piece[..];
+        let mut records = Vec::new();
         if !self.is_in_array {
             let Some((first, after)) = rest.trim_ascii_start().split_first() else { return Ok(Bytes::new()) };
             ensure!(*first == b'[', "the response is not a JSON array");
@@ -156,7 +157,8 @@ mod tests {
     use super::*;
 
     fn decode(body: &str, piece_length: usize) -> Result<String> {
-        let (mut decoder, mut records) = (Decoder::new(Format::Json), Vec::new());
+        let mut decoder = Decoder::new(Format::Json);
+        let mut records = Vec::new();
         for piece in body.as_bytes().chunks(piece_length) {
             records.extend_from_slice(&decoder.push(&Bytes::copy_from_slice(piece))?);
         }

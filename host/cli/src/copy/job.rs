@@ -93,7 +93,8 @@ impl Job {
     }
 
     async fn copy(&mut self, run: &Run, is_check: bool) -> Result<State> {
-        let (started, checks_end) = (run.env.clock.monotonic(), is_check || self.transfer.is_none());
+        let started = run.env.clock.monotonic();
+        let checks_end = is_check || self.transfer.is_none();
         let mut transfer = match self.transfer.take() {
             Some(transfer) if !is_check => transfer,
             previous => self.open(run, previous).await?,

@@ -21,7 +21,8 @@ impl Location {
         let (server, path) = split_url(text).context("expected a URL, such as http://HOST:PORT/PATH")?;
         ensure!(!text.contains(['?', '#']), "it must not have a query or fragment");
         ensure!(!server.contains('@'), "pass a token with --from-token-file or --to-token-file instead");
-        let (server, path) = (node_url(server)?, paths::stream(path));
+        let server = node_url(server)?;
+        let path = paths::stream(path);
         ensure!(!has_dot_segment(&path), "it must not contain `.` or `..` segments");
         let url = parse_url(&server)?;
         let host = match url.host_str().unwrap_or_default() {
@@ -37,7 +38,8 @@ impl Location {
 
     /// Whether `other` is this stream, or lies within this prefix.
     pub fn contains(&self, other: &Location) -> bool {
-        let (outer, inner) = (canonical_name(&self.path), canonical_name(&other.path));
+        let outer = canonical_name(&self.path);
+        let inner = canonical_name(&other.path);
         self.address == other.address && (inner == outer || (self.is_prefix() && inner.starts_with(&*outer)))
     }
 }

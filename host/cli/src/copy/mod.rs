@@ -113,7 +113,8 @@ async fn copy(run: &Run, args: &CopyArgs, mut selection: Selection, schedule: &m
 }
 
 fn stop_on_signal() -> CancellationToken {
-    let (signalled, stop) = (stop_signal(), CancellationToken::new());
+    let signalled = stop_signal();
+    let stop = CancellationToken::new();
     let requested = stop.clone();
     tokio::spawn(async move {
         signalled.await;

@@ -83,7 +83,8 @@ impl Progress {
     }
 
     fn details(&self) -> String {
-        let (copied, matched) = (byte_size(self.copied_bytes.get()), byte_size(self.matched_bytes.get()));
+        let copied = byte_size(self.copied_bytes.get());
+        let matched = byte_size(self.matched_bytes.get());
         let mut text = format!(", {copied} written, {matched} already there");
         for (count, state) in [(self.gone.get(), "no longer at the source"), (self.failed.get(), "failed")] {
             if count > 0 {

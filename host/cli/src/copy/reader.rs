@@ -27,7 +27,8 @@ pub struct Reader {
 
 impl Reader {
     pub fn new(side: Side, stream: Stream, format: Format) -> Reader {
-        let (offset, replay) = (START.to_owned(), Replay::at(START));
+        let offset = START.to_owned();
+        let replay = Replay::at(START);
         Reader {
             side,
             stream,
@@ -43,7 +44,9 @@ impl Reader {
 
     /// Returns the next records. There are none only if a request made during this call found none.
     pub async fn next(&mut self, run: &Run) -> Result<Bytes> {
-        let (side, mut records, mut retry) = (self.side, Vec::new(), Retry::new(&run.env));
+        let side = self.side;
+        let mut records = Vec::new();
+        let mut retry = Retry::new(&run.env);
         let mut has_requested = false;
         self.is_caught_up = false;
         while records.len() < BATCH_BYTES {

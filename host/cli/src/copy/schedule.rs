@@ -52,7 +52,8 @@ impl Schedule {
         selection: &Selection,
         round: Round,
     ) -> Result<()> {
-        let (now, is_check) = (run.env.clock.monotonic(), matches!(round, Round::Check | Round::Last));
+        let now = run.env.clock.monotonic();
+        let is_check = matches!(round, Round::Check | Round::Last);
         let due: Vec<_> =
             self.entries.values_mut().filter(|entry| entry.is_due(selection, round, now)).collect();
         if args.follow && is_check {

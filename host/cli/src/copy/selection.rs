@@ -90,7 +90,8 @@ impl Selection {
     }
 
     async fn list_new(&mut self, source: &Client, is_last: bool) -> Result<BTreeSet<String>> {
-        let (mut listing, mut after) = (BTreeSet::new(), None::<String>);
+        let mut listing = BTreeSet::new();
+        let mut after = None::<String>;
         loop {
             let page = source.list(&self.from, after.as_deref()).await.map_err(explain_listing)?;
             let listed = page.streams.iter().filter_map(|stream| stream.name.strip_prefix(&self.from));
@@ -142,7 +143,8 @@ fn explain_listing(error: headwater_client::Error) -> anyhow::Error {
 
 /// Reads one name per line, and returns them relative to `prefix`.
 fn parse_names(text: &str, prefix: &str) -> Result<BTreeSet<String>> {
-    let (text, mut names) = (text.replace("\r\n", "\n"), BTreeSet::new());
+    let text = text.replace("\r\n", "\n");
+    let mut names = BTreeSet::new();
     for (number, line) in (1..).zip(text.split(['\n', '\r'])) {
         // Joining files leaves byte order marks between them.
         let line = line.trim_start_matches('\u{feff}').trim();

@@ -43,7 +43,8 @@ impl Settings {
 
     /// What the copy has in place of the source's settings. A server can impose these, so they are not errors.
     pub fn differences(&self) -> Vec<String> {
-        let (Settings { source, copy }, mut differences) = (self, Vec::new());
+        let Settings { source, copy } = self;
+        let mut differences = Vec::new();
         let mut add = |kept, wanted| differences.push(format!("has {kept}, but its source has {wanted}"));
         if !same_expiry(&copy.expiry, &source.expiry) {
             add(describe_expiry(&copy.expiry), describe_expiry(&source.expiry));

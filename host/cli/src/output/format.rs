@@ -52,7 +52,8 @@ pub fn plural(count: u64, noun: &str) -> String {
 
 /// Formats a size in binary units: `512 B`, `1.5 MiB`.
 pub fn byte_size(count: u64) -> String {
-    let (mut formatted, mut unit) = (count as f64, "B");
+    let mut formatted = count as f64;
+    let mut unit = "B";
     for larger in ["KiB", "MiB", "GiB", "TiB"] {
         if formatted < 1024.0 {
             break;

@@ -211,7 +211,8 @@ fn export(env: &Env, rehearsal: &Rehearsal, file: &Path) -> Result<()> {
 
 /// Waits for the nodes that respond. The activation reports any others.
 async fn wait_for_compilation(client: &AdminClient, env: &Env, digest: &str) -> Result<()> {
-    let (start, mut next_report) = (env.clock.monotonic(), Duration::ZERO);
+    let start = env.clock.monotonic();
+    let mut next_report = Duration::ZERO;
     loop {
         let list: PolicyList = decode(&client.poll("/admin/policies").await?)?;
         let pending = list.policies.iter().find(|it| it.digest == digest && !it.pending_on.is_empty());

@@ -50,7 +50,8 @@ async fn fetch(client: &AdminClient) -> anyhow::Result<Vec<PolicyFailure>> {
 
 fn print(failures: &[PolicyFailure]) {
     for PolicyFailure { id, at_ms, nodes, digest, name, message, input, .. } in failures {
-        let (time, digest) = (time::format(*at_ms), short_digest(digest));
+        let time = time::format(*at_ms);
+        let digest = short_digest(digest);
         out!("failure {}  {time}  {} ({digest})  nodes {}", cell(id), cell(name), cell(nodes));
         out!("  {}\n  {}", cell(input), cell(message));
     }

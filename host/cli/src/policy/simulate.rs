@@ -155,7 +155,8 @@ fn step_by_step(
         let event = parse_event(text, &setup.nodes, &setup.events)?;
         setup.events.push(event);
     }
-    let (mut runs, mut groups) = (Vec::new(), Vec::new());
+    let mut runs = Vec::new();
+    let mut groups = Vec::new();
     if let Some(file) = &args.replay {
         let history: History = serde_json::from_str(&read_text(env, file)?)
             .with_context(|| format!("invalid placement history {}", file.display()))?;

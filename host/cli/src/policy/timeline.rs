@@ -113,7 +113,8 @@ pub fn split_time(event: &str) -> (&str, Option<&str>) {
 
 /// Events without a time are spaced evenly.
 fn changes(events: &[String], nodes: &[Named], seconds: u64) -> anyhow::Result<Vec<(u64, Change)>> {
-    let (mut changes, mut earlier) = (Vec::<(u64, Change)>::new(), Vec::new());
+    let mut changes = Vec::<(u64, Change)>::new();
+    let mut earlier = Vec::new();
     for (index, text) in events.iter().enumerate() {
         // Errors quote only `event`, because the whole text would be masked like a URL's password.
         let (event, time) = split_time(text);
@@ -145,7 +146,8 @@ fn read_traffic(env: &Env, file: &Path) -> anyhow::Result<Workload> {
     let samples: Result<Vec<Top>, _> = serde_json::Deserializer::from_str(&text).into_iter::<Top>().collect();
     let samples = samples.context("expected the output of `headwater top --json`")?;
     if let Some(sample) = samples.iter().find(|it| it.total.streams > it.streams.len() as u64) {
-        let (listed, all) = (sample.streams.len(), sample.total.streams);
+        let listed = sample.streams.len();
+        let all = sample.total.streams;
         note!("the file lists {listed} of {all} active streams, so the others are left out");
     }
     if let Some(node) = samples.iter().find_map(|sample| sample.missing_nodes.first()) {

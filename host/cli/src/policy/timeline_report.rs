@@ -20,12 +20,14 @@ pub fn text(script: &Script, runs: &[(&Description, Timeline)]) -> String {
     let series: Vec<_> = runs.iter().map(|(_, timeline)| series(&timeline.samples, step)).collect();
     let top =
         |chart: usize, least: f64| series.iter().flat_map(|it| &it[chart]).copied().fold(least, f64::max);
-    let (imbalance_top, moves_top) = (top(0, 0.2), top(2, 1.0));
+    let imbalance_top = top(0, 0.2);
+    let moves_top = top(2, 1.0);
     let marks: Vec<_> = script.changes.iter().map(|(second, _)| *second as usize / step).collect();
     let mut text = String::new();
     for ((policy, timeline), [imbalance, forwarded, moves]) in runs.iter().zip(&series) {
         let [first, .., last] = &timeline.samples[..] else { continue };
-        let (before, after) = (first.figures, last.figures);
+        let before = first.figures;
+        let after = last.figures;
         let streams = plural(script.workload.streams() as u64, "stream");
         text += &format!("{} {}: {streams} for {}\n\n", policy.name, policy.version, time(script.seconds));
         text += &change("Imbalance", Some(before.imbalance), Some(after.imbalance));
@@ -69,7 +71,8 @@ fn nodes(nodes: &[NodeSample]) -> String {
     let max = nodes.iter().map(|it| it.load.cost()).fold(0.0, f64::max);
     let row = |NodeSample { named, load }: &NodeSample| {
         let drains = if named.node.draining { " (drains)" } else { "" };
-        let (slots, streams) = (format!("{}{drains}", named.node.slots), named.node.assigned.to_string());
+        let slots = format!("{}{drains}", named.node.slots);
+        let streams = named.node.assigned.to_string();
         vec![
             named.name.clone(),
             slots,
@@ -122,7 +125,8 @@ pub fn json(script: &Script, policy: &Description, timeline: &Timeline) -> Value
         })
     };
     let node = |NodeSample { named, load }: &NodeSample| {
-        let (name, node) = (&named.name, &named.node);
+        let name = &named.name;
+        let node = &named.node;
         json!({
             "name": name,
             "id": node.id,

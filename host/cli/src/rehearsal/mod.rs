@@ -42,7 +42,8 @@ pub async fn run(
         ensure!(!needs_outages, NO_OUTAGES);
         return Ok(Attempt::Unsupported(anyhow::anyhow!("cannot rehearse: the node runs an older release")));
     }
-    let (mut path, mut previous) = (format!("{path}?step={FIRST_STEP}"), None);
+    let mut path = format!("{path}?step={FIRST_STEP}");
+    let mut previous = None;
     loop {
         let (status, result) = with_progress(env, client.try_submit(&path, request)).await?;
         let mut response = match result {
@@ -92,7 +93,8 @@ pub async fn run_active(
 }
 
 async fn with_progress<T>(env: &Env, rehearsal: impl Future<Output = T>) -> T {
-    let (mut rehearsal, mut waited) = (std::pin::pin!(rehearsal), Duration::ZERO);
+    let mut rehearsal = std::pin::pin!(rehearsal);
+    let mut waited = Duration::ZERO;
     loop {
         tokio::select! {
             biased;

@@ -23,7 +23,8 @@ pub async fn read_record(data: Option<String>, file: Option<PathBuf>, close: boo
         note!("(reading the record from stdin; press Ctrl-D to finish)");
     }
     // The limit is enforced here because the input may be unbounded.
-    let (mut input, mut record) = (open(file).await?.take(MAX_BODY as u64 + 1), Vec::new());
+    let mut input = open(file).await?.take(MAX_BODY as u64 + 1);
+    let mut record = Vec::new();
     input.read_to_end(&mut record).await.context("cannot read the input")?;
     let limit = MAX_BODY >> 20;
     ensure!(record.len() <= MAX_BODY, "record exceeds the {limit} MiB limit; --lines appends line by line");

@@ -77,7 +77,8 @@ fn parse(text: &str, is_confirmed: bool) -> Result<String, String> {
 }
 
 async fn list(client: &Client, prefix: &str) -> Result<Vec<String>> {
-    let (mut names, mut after) = (Vec::new(), None::<String>);
+    let mut names = Vec::new();
+    let mut after = None::<String>;
     loop {
         let page = client.list(prefix, after.as_deref()).await?;
         // A name from cluster version 14 may begin with the prefix and lead out of it.
@@ -94,7 +95,8 @@ async fn delete(env: &Env, client: &Client, names: Vec<String>) -> Result<()> {
     let total = plural(names.len() as u64, "stream");
     let deletes = stream::iter(names).map(|name| async move { client.stream_at(name).delete().await });
     let mut results = deletes.buffer_unordered(CONCURRENCY);
-    let (mut deleted, mut reported) = (0, env.clock.monotonic());
+    let mut deleted = 0;
+    let mut reported = env.clock.monotonic();
     while let Some(result) = results.next().await {
         // A stream may have expired, or another command may have deleted it.
         if let Some(error) =

@@ -35,7 +35,8 @@ async fn dispatch(command: StreamCommand, env: Env) -> anyhow::Result<ExitCode> 
     };
     let result = match command {
         StreamCommand::Create { name, content_type, ttl, expires_at, close_after, node } => {
-            let (stream, (_, name)) = (open(&name, &node)?, locate_stream(&name, &node.url)?);
+            let stream = open(&name, &node)?;
+            let (_, name) = locate_stream(&name, &node.url)?;
             lifecycle::create(&stream, &env, name, &content_type, ttl, expires_at, close_after).await
         }
         StreamCommand::Append { name, file, lines: true, content_type, close, reason, node, .. } => {

@@ -122,7 +122,8 @@ impl Erasures {
 
 /// Runs until cancelled.
 pub async fn run(controller: Arc<Controller>, streams: Streams) {
-    let (env, erasures) = (&controller.env, &controller.movement.erasures);
+    let env = &controller.env;
+    let erasures = &controller.movement.erasures;
     let mut sizes = ObjectSizes::default();
     let mut backoff = Backoff::new(MIN_RETRY_DELAY, MAX_RETRY_DELAY);
     let started = env.clock.monotonic();

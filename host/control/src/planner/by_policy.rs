@@ -38,14 +38,16 @@ fn units<'a>(
     options: &Options<'_>,
 ) -> Result<Vec<Unit<'a>>, Timeout> {
     let nodes = view.choices().into_iter().map(|it| it.id).chain(without_slots(view));
-    let (mut units, mut groups) = (Vec::new(), BTreeMap::new());
+    let mut units = Vec::new();
+    let mut groups = BTreeMap::new();
     let has_groups = view.inputs(placement).groups;
     for node in nodes {
         let coming = view.coming(node).filter_map(|id| view.stream(id));
         for stream in movable(view, node).into_iter().chain(coming) {
             check_time(options)?;
             let named = if has_groups { view.group_of(placement, stream) } else { Ok(None) };
-            let (is_faulty, group) = (named.is_err(), named.unwrap_or_default());
+            let is_faulty = named.is_err();
+            let group = named.unwrap_or_default();
             let next = units.len();
             let at = group.clone().map_or(next, |prefix| *groups.entry(prefix).or_insert(next));
             if at == next {
@@ -116,7 +118,8 @@ impl<'a> Pass<'a> {
         let others = self.nodes.without(&self.units[unit]);
         for member in 0..self.units[unit].members.len() {
             let it = &self.units[unit].members[member];
-            let (stream, source) = (it.stream, it.origin);
+            let stream = it.stream;
+            let source = it.origin;
             if it.node != source || stream.transfer.is_some() {
                 continue;
             }
@@ -159,11 +162,13 @@ impl<'a> Pass<'a> {
         if self.units[unit].is_fixed {
             return Ok(());
         }
-        let (home, mut strays) = (self.nodes.home(&self.units[unit]), Vec::new());
+        let home = self.nodes.home(&self.units[unit]);
+        let mut strays = Vec::new();
         let mut others = None;
         for member in 0..self.units[unit].members.len() {
             let it = &self.units[unit].members[member];
-            let (stream, is_stray) = (it.stream, it.node != home);
+            let stream = it.stream;
+            let is_stray = it.node != home;
             let is_held = self.is_held(stream, false);
             self.units[unit].is_fixed |= is_held;
             // Only an operator's transfer keeps a stream from its group. Other strays are left by an interrupted plan.
@@ -190,7 +195,8 @@ impl<'a> Pass<'a> {
         let mut trials = Vec::new();
         for unit in self.open(|unit| unit.decision.is_none()).into_iter().rev() {
             let it = &mut self.units[unit];
-            let (home, writer) = (self.nodes.home(it), it.writer());
+            let home = self.nodes.home(it);
+            let writer = it.writer();
             let members = it.on(home);
             let Some(writer) = writer.filter(|node| *node != home && members.len() == it.members.len())
             else {
@@ -304,7 +310,8 @@ impl<'a> Pass<'a> {
         let it = &self.units[unit];
         let asked = members.iter().copied().find(|at| it.members[*at].origin == home);
         let Some(asked) = asked.filter(|_| !it.is_fixed) else { return Ok(None) };
-        let (stream, mut nodes) = (it.members[asked].stream, self.nodes.without(it));
+        let stream = it.members[asked].stream;
+        let mut nodes = self.nodes.without(it);
         if self.options.damping.is_some() {
             nodes
                 .candidates
@@ -407,7 +414,8 @@ impl<'a> Pass<'a> {
             let Some(decision) = &unit.decision else { continue };
             let settles_alone = unit.group.is_some() || (self.plan.uses_traffic && unit.cost() > 0.0);
             for member in unit.members.iter().filter(|it| it.node != it.origin) {
-                let (stream, group) = (member.stream, unit.group.clone());
+                let stream = member.stream;
+                let group = unit.group.clone();
                 let step = Step::new(
                     self.view,
                     stream,

@@ -27,7 +27,8 @@ pub(super) fn plan(view: &View, damping: Option<&Damping>) -> Plan {
     }
     let needs: Vec<u64> =
         nodes.iter().zip(&shares).map(|(it, share)| share.saturating_sub(it.assigned)).collect();
-    let (mut tenants, mut sources) = (Tenants::default(), Vec::new());
+    let mut tenants = Tenants::default();
+    let mut sources = Vec::new();
     for (at, node) in nodes.iter().enumerate() {
         let mut streams = movable(view, node.id);
         let coming = view.coming(node.id).filter_map(|id| view.stream(id));
@@ -55,7 +56,8 @@ pub(super) fn plan(view: &View, damping: Option<&Damping>) -> Plan {
             source.given[to] += 1;
             nodes[from].assigned -= 1;
             nodes[to].assigned += 1;
-            let (from, to) = (nodes[from].id, nodes[to].id);
+            let from = nodes[from].id;
+            let to = nodes[to].id;
             tenants.transfer(&stream.name, from, to);
             plan.steps.push(Step::new(view, stream, from, to, Trigger::Rebalance, &decision, None));
         }

@@ -59,7 +59,8 @@ impl Damping {
 
 /// How often consecutive rebalances under the current constraints moved a stream to a node that it had left.
 fn returns(view: &View, stream: StreamId) -> u32 {
-    let (mut left, mut returns) = (Vec::new(), 0);
+    let mut left = Vec::new();
+    let mut returns = 0;
     for event in view.history(stream) {
         if event.trigger == Trigger::Rebalance && event.index > view.constraints_index() {
             returns += u32::from(left.contains(&event.decision.node));

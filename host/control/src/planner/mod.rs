@@ -95,7 +95,8 @@ impl Step {
 /// An unchecked transfer. The policy is called before the target opens the stream.
 impl From<Move> for Step {
     fn from(transfer: Move) -> Step {
-        let (command, settling) = (transfer.command(), Settling::Node(transfer.source));
+        let command = transfer.command();
+        let settling = Settling::Node(transfer.source);
         Step { command, transfer, reason: Arc::default(), fixes_violation: false, settling }
     }
 }
@@ -133,7 +134,8 @@ fn with_traffic(
         traffic.streams.iter().filter(|_| uses_load).map(|(id, it)| {
             (*id, StreamLoad { appends: it.total.appends as u64, bytes: it.total.bytes as u64 })
         });
-    let (busy, none) = (&BTreeMap::from_iter(loads), ClusterTraffic::default());
+    let busy = &BTreeMap::from_iter(loads);
+    let none = ClusterTraffic::default();
     let traffic = if view.inputs(placement).traffic { traffic } else { &none };
     let (built_in, _) = headwater_policy::builtin();
     rebalance(view, placement, &Options { built_in, busy, traffic, damping, has_time })
@@ -173,7 +175,8 @@ fn projected_candidates(view: &View) -> Vec<Candidate> {
 }
 
 fn projected_count(view: &View, node: NodeId) -> u64 {
-    let (coming, leaving) = (view.coming(node).count() as u64, view.leaving(node).count() as u64);
+    let coming = view.coming(node).count() as u64;
+    let leaving = view.leaving(node).count() as u64;
     (view.assigned(node).total() + coming).saturating_sub(leaving)
 }
 

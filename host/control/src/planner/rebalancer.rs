@@ -69,7 +69,8 @@ impl Rebalancer {
         placement: &dyn Placement,
         traffic: &ClusterTraffic,
     ) -> Vec<Step> {
-        let (end, mut started) = (now + Self::POLL_INTERVAL, Vec::new());
+        let end = now + Self::POLL_INTERVAL;
+        let mut started = Vec::new();
         if view.auto_rebalance().enabled && self.is_due(view, now) {
             let damping = self.damping(view, now, now.as_millis() as u64);
             self.accept(view, with_traffic(view, placement, traffic, Some(&damping), &|| true), now, now);

@@ -23,7 +23,8 @@ pub(crate) fn drain(
 ) -> Plan {
     let mut round = Round::new(view, placement, traffic);
     round.candidates.retain(|it| it.id != node);
-    let (mut plan, mut seen) = (Plan::default(), BTreeSet::new());
+    let mut plan = Plan::default();
+    let mut seen = BTreeSet::new();
     for first in streams.filter_map(|id| view.stream(id)) {
         if plan.steps.len() >= limit || round.candidates.is_empty() {
             break;
@@ -79,13 +80,15 @@ struct Round<'a> {
 
 impl<'a> Round<'a> {
     fn new(view: &'a View, placement: &'a dyn Placement, traffic: &'a ClusterTraffic) -> Self {
-        let (candidates, loads) = (projected_candidates(view), measured_loads(view, traffic));
+        let candidates = projected_candidates(view);
+        let loads = measured_loads(view, traffic);
         Round { view, placement, traffic, candidates, loads, homes: BTreeMap::new() }
     }
 
     /// Returns the stream's group if the stream moves.
     fn evacuate(&mut self, stream: &Stream, source: NodeId, plan: &mut Plan) -> Option<Arc<str>> {
-        let (context, trigger) = (self.context(stream), self.view.trigger_for(stream));
+        let context = self.context(stream);
+        let trigger = self.view.trigger_for(stream);
         let decision = self.decide(stream, source, trigger, context.as_ref());
         let Some(target) = decision.node else {
             plan.blocked.push((stream.id, decision.reason));

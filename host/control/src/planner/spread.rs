@@ -38,7 +38,8 @@ impl<'a> Tenants<'a> {
     fn gain(&self, level: usize, tenant: &'a str, source: &Candidate, target: &Candidate) -> Gain {
         let twice = |node: &Candidate| 2 * self.0.get(&(level, tenant, node.id)).copied().unwrap_or(0);
         let slots = |node: &Candidate| i64::from(node.slots.max(1));
-        let (here, there) = (twice(source), twice(target));
+        let here = twice(source);
+        let there = twice(target);
         ((here - 1) * slots(target) - (there + 1) * slots(source), here / 2)
     }
 }

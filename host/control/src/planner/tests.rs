@@ -48,7 +48,9 @@ fn cluster(counts: [u64; 3]) -> Cluster {
             cluster.open_stream(session(node, 10), &format!("/{node}/{number}"));
         }
     }
-    let (name, version, needs) = ("p".into(), "1".into(), Needs::default());
+    let name = "p".into();
+    let version = "1".into();
+    let needs = Needs::default();
     apply(&mut cluster, 1, Command::PutPolicy { name, version, needs, component: b"p".as_slice().into() });
     let settings = Settings { can_refuse: true, ..Settings::default() };
     apply(&mut cluster, 1, Command::ActivateConfigured { policy: sha256(b"p"), settings, after: None });
@@ -64,7 +66,9 @@ fn change_a_label(cluster: &mut Cluster) {
 fn transfer(cluster: &mut Cluster, target: u64, trigger: Trigger) {
     let view = cluster.state.view();
     let before = view.stream(StreamId(1)).unwrap();
-    let (stream, epoch, source) = (before.id, before.epoch, before.ownership.last_node().unwrap());
+    let stream = before.id;
+    let epoch = before.epoch;
+    let source = before.ownership.last_node().unwrap();
     apply(cluster, 1, view.transfer_command(before, NodeId(target), trigger, ""));
     apply(cluster, source.0, Command::Close { stream, epoch, end: Position(0), touched_ms: 0 });
     apply(cluster, target, view.open_command(stream, epoch));

@@ -29,7 +29,8 @@ impl Placement for Policy {
         Ok(sdk::segment_after("/rooms/", request.name).map(Arc::from))
     }
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
-        let (mut nodes, context) = (Vec::new(), to_sdk(request));
+        let mut nodes = Vec::new();
+        let context = to_sdk(request);
         for &Candidate { id, slots, assigned, .. } in request.candidates {
             if id.0 == 1 || !request.subject.name.ends_with("gpu") {
                 nodes.push(sdk::Candidate { id: id.0, slots, assigned, labels: Vec::new(), load: None });
@@ -94,7 +95,9 @@ impl World {
         }
         let (traffic, rebalancer, now) = Default::default();
         let mut world = World { cluster, policy, traffic, rebalancer, now };
-        let (name, version, needs) = ("p".into(), "1".into(), Needs::default());
+        let name = "p".into();
+        let version = "1".into();
+        let needs = Needs::default();
         world.apply(1, Command::PutPolicy { name, version, needs, component: b"p".as_slice().into() });
         let settings = Settings { can_refuse: true, ..Settings::default() };
         world.apply(1, Command::ActivateConfigured { policy: sha256(b"p"), settings, after: None });
@@ -198,7 +201,8 @@ fn new_nodes_get_a_share_of_every_tenant() {
         for built_in in [Digest::BUILTIN, sha256(b"p")] {
             let streams = (0..8 * size).map(|n| (format!("{prefix}/{}/{n}", n / size), n % 3 + 1));
             let mut world = World::new(nodes, Policy::FewestStreams, streams);
-            let (busy, traffic) = (&BTreeMap::new(), &ClusterTraffic::default());
+            let busy = &BTreeMap::new();
+            let traffic = &ClusterTraffic::default();
             let options = Options { built_in, busy, traffic, damping: None, has_time: &|| true };
             let moves =
                 world.carry_out(rebalance(&world.cluster.state.view(), &world.policy, &options).steps);

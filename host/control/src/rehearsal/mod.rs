@@ -128,7 +128,8 @@ mod tests {
 
     #[test]
     fn steps_try_each_item_once_while_the_sample_changes() {
-        let (mut cursor, mut tried) = (SampleCursor::default(), Vec::new());
+        let mut cursor = SampleCursor::default();
+        let mut tried = Vec::new();
         for step in 0.. {
             let newer = 2000 + 50 * step..2050 + 50 * step;
             let items = Vec::from_iter(newer.chain(0..1189_u64));

@@ -20,7 +20,8 @@ pub fn placements(
     from: SampleCursor,
     has_time: &dyn Fn() -> bool,
 ) -> Findings {
-    let (mut findings, nodes) = (Findings::starting_at(from), next.choices());
+    let mut findings = Findings::starting_at(from);
+    let nodes = next.choices();
     if nodes.is_empty() {
         findings.gaps.push("no node accepts streams, so none was placed".to_owned());
         return findings;

@@ -25,7 +25,8 @@ pub fn requests(
         return Ok(findings);
     }
     // Without a policy that runs, the native rule admits everything.
-    let (active, next) = (Router::of(policies, active).ok(), Router::of(policies, next)?);
+    let active = Router::of(policies, active).ok();
+    let next = Router::of(policies, next)?;
     let mut sampled = Vec::new();
     for (node, sample) in samples {
         match sample {

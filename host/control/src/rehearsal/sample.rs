@@ -86,7 +86,8 @@ fn by_id(view: &View) -> impl Iterator<Item = &Arc<Stream>> {
 fn by_prefix(view: &View, limit: usize) -> Vec<&Arc<Stream>> {
     let Some(first) = next(view, "", "") else { return Vec::new() };
     // The keys are the inverse of the share, and the prefix.
-    let (mut found, mut queue) = (vec![first], BTreeMap::from([((1_usize, ""), first)]));
+    let mut found = vec![first];
+    let mut queue = BTreeMap::from([((1_usize, ""), first)]);
     while found.len() < limit
         && let Some(((divisor, prefix), first)) = queue.pop_first()
     {

@@ -61,7 +61,8 @@ async fn judge(controller: &Controller, me: NodeId, view: &Arc<View>, after: u64
     let suspects: Vec<_> = suspects.map(|(id, event)| (id, event.clone())).collect();
     for batch in suspects.chunks(BATCH_SIZE) {
         let Some((policy, settings)) = view.rollback_stack().pop() else { break };
-        let (previous, batch) = (view.with_policy(policy, settings), batch.to_vec());
+        let previous = view.with_policy(policy, settings);
+        let batch = batch.to_vec();
         if !Planner(&controller.policies).is_ready(&previous) {
             return Verdict::Unknown;
         }

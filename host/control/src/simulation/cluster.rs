@@ -30,7 +30,8 @@ impl<'a> Cluster<'a> {
     }
 
     pub fn join(&mut self, node: &Node) -> Result<(), Error> {
-        let (id, labels) = (NodeId(node.id), node.labels.clone());
+        let id = NodeId(node.id);
+        let labels = node.labels.clone();
         let info = NodeInfo {
             address: String::new(),
             slots: node.slots,
@@ -44,7 +45,9 @@ impl<'a> Cluster<'a> {
         let session = Session { node: id, epoch: Epoch(self.state.index() + 1) };
         self.apply(Entry::Register(Register { session, nonce: 0, continues: None, info }))?;
         // A node that returns would otherwise keep its earlier settings.
-        let (slots, labels, draining) = (Some(node.slots), Some(labels), Some(node.draining));
+        let slots = Some(node.slots);
+        let labels = Some(labels);
+        let draining = Some(node.draining);
         self.propose(id, Command::SetNode { node: id, slots, labels, draining })?;
         self.report(id, Load::default())
     }
@@ -78,7 +81,8 @@ impl<'a> Cluster<'a> {
     /// Activates the policy and turns on automatic rebalancing. The placement supplies the configuration.
     pub fn activate(&mut self, component: &[u8], rebalance: AutoRebalance) -> Result<(), Error> {
         let about = self.placement.0.description();
-        let (name, version) = (about.name.as_str().into(), about.version.as_str().into());
+        let name = about.name.as_str().into();
+        let version = about.version.as_str().into();
         let settings = Settings { can_refuse: self.placement.can_refuse(), ..Settings::default() };
         for command in [
             Command::PutPolicy { name, version, needs: about.needs, component: component.to_vec().into() },

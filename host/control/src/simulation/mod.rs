@@ -190,7 +190,8 @@ impl<'a> World<'a> {
         for &node in self.names.keys() {
             let view = self.cluster.state.view();
             if view.gives_away(node) {
-                let (placement, streams) = (&self.cluster.placement, planner::open_streams(&view, node));
+                let placement = &self.cluster.placement;
+                let streams = planner::open_streams(&view, node);
                 let plan = planner::drain(
                     &view,
                     node,
@@ -234,7 +235,8 @@ impl<'a> World<'a> {
         }
         for (&node, rates) in &traffic.nodes {
             let open = self.cluster.state.assigned(node).total();
-            let (appends, bytes) = (rates.appends.round() as u64, rates.bytes.round() as u64);
+            let appends = rates.appends.round() as u64;
+            let bytes = rates.bytes.round() as u64;
             self.cluster.report(node, Load { appends, bytes, open, memory: 0 })?;
         }
         self.traffic = traffic;

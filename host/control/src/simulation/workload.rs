@@ -55,7 +55,9 @@ impl Workload {
     pub fn recorded(mut samples: Vec<Top>) -> Result<Workload, Error> {
         samples.sort_by_key(|sample| sample.time);
         let start = samples.first().map_or(0, |sample| sample.time);
-        let (mut nodes, mut streams, mut phases) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
+        let mut nodes = BTreeMap::new();
+        let mut streams = Vec::new();
+        let mut phases = BTreeMap::new();
         let mut indexes: BTreeMap<&str, usize> = BTreeMap::new();
         for sample in &samples {
             for it in &sample.nodes {

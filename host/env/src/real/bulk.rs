@@ -10,7 +10,8 @@ const SYNC_BYTES: usize = 2 << 20;
 
 /// Writes `parts` in order and makes them durable.
 pub(super) fn write_and_sync(file: &mut File, parts: &[Bytes]) -> io::Result<()> {
-    let (mut slices, mut len) = (Vec::new(), 0);
+    let mut slices = Vec::new();
+    let mut len = 0;
     for chunk in parts.iter().flat_map(|part| part.chunks(SYNC_BYTES / 8)) {
         if len >= SYNC_BYTES {
             flush(file, &mut slices)?;
@@ -44,7 +45,8 @@ mod tests {
     fn writes_more_parts_than_the_iovec_limit() {
         let mut parts: Vec<Bytes> = (0..3_000).map(|n| vec![n as u8; n % 7].into()).collect();
         parts.insert(2_000, vec![9; SYNC_BYTES + 1].into());
-        let (mut file, mut written) = (tempfile::tempfile().unwrap(), Vec::new());
+        let mut file = tempfile::tempfile().unwrap();
+        let mut written = Vec::new();
         write_and_sync(&mut file, &parts).unwrap();
         file.rewind().unwrap();
         file.read_to_end(&mut written).unwrap();

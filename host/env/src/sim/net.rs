@@ -232,8 +232,10 @@ impl Net for SimHost {
             let listener =
                 state.listeners.get(&(remote.clone(), port)).ok_or_else(|| refused("connection refused"))?;
             listener.send((Box::new(theirs), from)).map_err(|_| refused("connection refused"))?;
-            let ((my_read, my_write), (their_read, their_write)) = (split(my_end), split(their_end));
-            let (timeline, local) = (&self.net.timeline, &self.name);
+            let (my_read, my_write) = split(my_end);
+            let (their_read, their_write) = split(their_end);
+            let timeline = &self.net.timeline;
+            let local = &self.name;
             for pump in [
                 pump(
                     timeline.clone(),

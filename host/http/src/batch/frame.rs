@@ -132,7 +132,8 @@ impl Frame {
 
     fn decode(&self) -> Result<(&[u8], HeaderMap, Bytes), Malformed> {
         let mut input = &self.fields[..];
-        let (start, body) = (take_field(&mut input)?, take_field(&mut input)?);
+        let start = take_field(&mut input)?;
+        let body = take_field(&mut input)?;
         let mut headers = HeaderMap::with_capacity(USUAL_HEADERS);
         while !input.is_empty() {
             let name = decode_name(take_field(&mut input)?)?;

@@ -40,8 +40,10 @@ async fn run(
     mut appends: Incoming,
     output: mpsc::Sender<Batch>,
 ) -> Result<(), BoxError> {
-    let (mut frames, mut running) = (Frames::default(), FuturesUnordered::new());
-    let (mut finished, mut in_flight) = (Vec::new(), None);
+    let mut frames = Frames::default();
+    let mut running = FuturesUnordered::new();
+    let mut finished = Vec::new();
+    let mut in_flight = None;
     let mut has_ended = false;
     loop {
         while running.len() < MAX_IN_FLIGHT

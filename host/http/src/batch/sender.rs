@@ -49,7 +49,8 @@ impl Channels {
         if queue.is_closed || queue.waiting.len() >= MAX_IN_FLIGHT || queue.unsent.len() >= MAX_QUEUED {
             return None;
         }
-        let (id, is_first) = (queue.next_id, queue.unsent.is_empty());
+        let id = queue.next_id;
+        let is_first = queue.unsent.is_empty();
         let (reply, outcome) = oneshot::channel();
         queue.next_id += 1;
         queue.waiting.insert(id, reply);
@@ -63,8 +64,10 @@ impl Channels {
 
     fn start(&self, owner: Session) -> Arc<Channel> {
         let channel = Arc::new(Channel { node: owner.node, queue: Mutex::default(), changed: Notify::new() });
-        let (env, peers, open, started) =
-            (self.env.clone(), self.peers.clone(), self.open.clone(), channel.clone());
+        let env = self.env.clone();
+        let peers = self.peers.clone();
+        let open = self.open.clone();
+        let started = channel.clone();
         tokio::spawn(async move {
             let mut exchange = pin!(channel.clone().exchange(peers));
             let early = env.timeout(LIFETIME, exchange.as_mut()).await;
@@ -280,7 +283,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_queue_is_bounded_by_count_and_by_size() {
         for (size, accepted) in [(1, MAX_IN_FLIGHT), (16 << 10, MAX_QUEUED / (16 << 10))] {
-            let ((channels, _opened), body) = (channels(), vec![0; size]);
+            let (channels, _opened) = channels();
+            let body = vec![0; size];
             assert_eq!(std::iter::from_fn(|| send(&channels, &body)).count(), accepted);
         }
     }

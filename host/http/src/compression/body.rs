@@ -29,7 +29,8 @@ impl Compressor {
     }
 
     async fn encode(mut self, input: Vec<u8>, is_last: bool) -> Result<(Vec<u8>, Compressor), BoxError> {
-        let (env, _thread) = (self.env.clone(), self.threads.clone().acquire_owned().await?);
+        let env = self.env.clone();
+        let _thread = self.threads.clone().acquire_owned().await?;
         env.blocking(move || Ok((self.encoder.encode(&input, is_last)?, self))).await
     }
 }

@@ -15,7 +15,10 @@ impl Coding {
     ///
     /// gzip wins a tie. A relay may pass on a browser's list although it decodes only gzip, as Node 20's `fetch` does.
     pub fn preferred(headers: &HeaderMap) -> Option<Coding> {
-        let (mut gzip, mut zstd, mut identity, mut any) = (None, None, None, 0.0);
+        let mut gzip = None;
+        let mut zstd = None;
+        let mut identity = None;
+        let mut any = 0.0;
         for element in fields::list(headers, header::ACCEPT_ENCODING) {
             let element = String::from_utf8_lossy(element).to_ascii_lowercase();
             let (name, weight) = element.split_once(';').unwrap_or((&element, "q=1"));

@@ -68,7 +68,8 @@ async fn a_failed_read_aborts_the_body_without_a_trailer() {
 async fn responses_are_uncompressed_while_all_encoders_are_in_use() {
     let compression = one_encoder();
     let get = || compression.negotiate(&accepting("gzip"), response(&text(2000), 2000, None), |it| it);
-    let (first, second) = (get(), get());
+    let first = get();
+    let second = get();
     assert!(!second.headers().contains_key("content-encoding"));
     assert_eq!(second.headers()["etag"], "\"1\"");
     assert_eq!(second.into_body().collect().await.unwrap().to_bytes(), text(2000));

@@ -133,7 +133,8 @@ where
         let builder = for_version(builder, &socket.unread);
         builder.serve_connection(TokioIo::new(socket), service).into_owned()
     });
-    let (mut stopping, mut closing) = (false, false);
+    let mut stopping = false;
+    let mut closing = false;
     let supervised = async {
         loop {
             let left = if closing { CLOSE_TIMEOUT } else { activity.left(timeouts) };
@@ -332,7 +333,8 @@ struct Socket<H: Send + 'static> {
 impl<H: Send + Unpin + 'static> Socket<H> {
     /// Waits for the first input.
     async fn read_ahead(mut self, limit: Duration, stop: impl Future<Output = ()>) -> Result<Self, Ended> {
-        let (env, mut first) = (self.env.clone(), Vec::with_capacity(FIRST_READ));
+        let env = self.env.clone();
+        let mut first = Vec::with_capacity(FIRST_READ);
         let read = tokio::select! {
             biased;
             read = env.timeout(limit, self.read_buf(&mut first)) => read.ok_or(Ended::Quiet)?,
@@ -369,7 +371,8 @@ impl<H: Send + Unpin + 'static> AsyncRead for Socket<H> {
             self.unread = if len < self.unread.len() { self.unread.slice(len..) } else { Bytes::new() };
             return Poll::Ready(Ok(()));
         }
-        let (before, room) = (buffer.filled().len(), buffer.remaining());
+        let before = buffer.filled().len();
+        let room = buffer.remaining();
         let polled = self.io().poll_read(context, buffer);
         self.over |= match polled {
             Poll::Ready(Ok(())) => room > 0 && buffer.filled().len() == before,
@@ -426,7 +429,8 @@ impl<H: Send + Unpin + 'static> AsyncWrite for Socket<H> {
             return self.poll_write(context, one);
         }
         let polled = if slices.iter().map(|slice| slice.len()).sum::<usize>() <= MAX_JOINED_WRITE {
-            let (mut joined, mut len) = ([0; MAX_JOINED_WRITE], 0);
+            let mut joined = [0; MAX_JOINED_WRITE];
+            let mut len = 0;
             for slice in slices {
                 joined[len..len + slice.len()].copy_from_slice(slice);
                 len += slice.len();

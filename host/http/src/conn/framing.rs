@@ -318,7 +318,10 @@ mod tests {
     /// The output of the guard when the input arrives in reads of these lengths.
     fn through(input: &[u8], pieces: &[usize]) -> (Vec<u8>, usize) {
         let mut framing = Framing::default();
-        let (mut output, mut invalidated, mut at, mut turn) = (input.to_vec(), 0, 0, 0);
+        let mut output = input.to_vec();
+        let mut invalidated = 0;
+        let mut at = 0;
+        let mut turn = 0;
         while at < output.len() {
             let end = (at + pieces[turn % pieces.len()].max(1)).min(output.len());
             invalidated += usize::from(framing.follow(&mut output[at..end]));

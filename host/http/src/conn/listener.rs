@@ -137,7 +137,8 @@ async fn serve(
 ) {
     let client = Arc::new(ClientConnection::new(remote, &frontend.shared.admission, &frontend.shared.env));
     let frontend = frontend.for_connection(client.clone());
-    let (settings, counters) = (&frontend.shared.settings, frontend.shared.counters.clone());
+    let settings = &frontend.shared.settings;
+    let counters = frontend.shared.counters.clone();
     let open = Gauge::new(&counters, |c| &c.connections);
     client.is_reserved.store(frontend.shared.crowded(&client).is_some(), Relaxed);
     let timeouts = Timeouts::of(settings.client_timeout);
@@ -161,7 +162,8 @@ async fn serve(
         frontend.handle(request)
     };
     let handlers = Handlers { requests, refusals: Problem::unreadable };
-    let (env, mut stopping) = (&frontend.shared.env, frontend.shared.stop.subscribe());
+    let env = &frontend.shared.env;
+    let mut stopping = frontend.shared.stop.subscribe();
     let stop = async {
         tokio::select! {
             biased;
@@ -205,7 +207,8 @@ pub fn listen_without_node(
 async fn reject_all(listener: Arc<dyn Listener>, unavailable: Unavailable) -> Infallible {
     let env = &unavailable.env;
     let builder = Arc::new(rejecting_builder(env));
-    let (outside, stop) = (Arc::new(Semaphore::new(MAX_REJECTING)), Arc::new(watch::Sender::new(false)));
+    let outside = Arc::new(Semaphore::new(MAX_REJECTING));
+    let stop = Arc::new(watch::Sender::new(false));
     loop {
         let place = outside.clone().acquire_owned().await;
         let Ok((connection, _)) = listener.accept().await else {
@@ -259,7 +262,8 @@ mod tests {
     fn connect() -> DuplexStream {
         let (client, server) = tokio::io::duplex(1 << 16);
         tokio::spawn(async move {
-            let (env, timeouts) = (env(), Timeouts::of(CLIENT_TIMEOUT));
+            let env = env();
+            let timeouts = Timeouts::of(CLIENT_TIMEOUT);
             let (_stop, stopped) = watch::channel(false);
             let builder = builder(&env, timeouts, limits::MAX_LIVE);
             let handlers = Handlers { requests: response, refusals: Problem::unreadable };

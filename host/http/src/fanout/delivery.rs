@@ -113,9 +113,11 @@ mod tests {
 
     /// Returns how many tasks handled one event for this many connections, all of which end with the next.
     async fn tasks_for(connections: usize) -> usize {
-        let (events, (seen, mut tasks)) = (watch::Sender::new(()), mpsc::channel(connections));
+        let events = watch::Sender::new(());
+        let (seen, mut tasks) = mpsc::channel(connections);
         let spawn = |_| {
-            let (mut events, seen) = (events.subscribe(), seen.clone());
+            let mut events = events.subscribe();
+            let seen = seen.clone();
             tokio::spawn(deliverable(Box::pin(async move {
                 for _ in 0..2 {
                     seen.try_send(tokio::task::id()).unwrap();

@@ -72,7 +72,8 @@ impl Window {
             return None;
         }
         let skipped = self.chunks.partition_point(|it| it.start.0 + it.bytes.len() as u64 <= position.0);
-        let (mut pieces, mut next) = (Vec::new(), position);
+        let mut pieces = Vec::new();
+        let mut next = position;
         for chunk in self.chunks.range(skipped..) {
             let piece = chunk.bytes.slice((next.0 - chunk.start.0) as usize..);
             next.0 += piece.len() as u64;
@@ -82,7 +83,8 @@ impl Window {
             }
         }
         let bytes = if pieces.len() == 1 { pieces.remove(0) } else { pieces.concat().into() };
-        let (up_to_date, eof) = (last.up_to_date && next == last.next, last.eof && next == last.next);
+        let up_to_date = last.up_to_date && next == last.next;
+        let eof = last.eof && next == last.next;
         Some((Extent { start: position, next, up_to_date, eof, ..last }, bytes))
     }
 
@@ -200,7 +202,8 @@ pub async fn run(source: &Source, window: &watch::Sender<Window>) {
     let share = shared.settings.memory.connections.and_then(|share| usize::try_from(share / 4).ok());
     let limit = share.unwrap_or(MAX_WINDOWS).min(MAX_WINDOWS);
     let mut memory = Reservation { total: &shared.audiences.window_bytes, limit, bytes: 0 };
-    let (mut from, mut wait) = (ReadFrom::Now, Duration::ZERO);
+    let mut from = ReadFrom::Now;
+    let mut wait = Duration::ZERO;
     loop {
         let (extent, body) = match source.read(from, MAX_PIECE as u64, wait, None).await {
             Ok(read) => read,
@@ -263,7 +266,8 @@ mod tests {
 
     #[test]
     fn a_window_drops_old_excess_trimmed_and_skipped_data() {
-        let (mut window, later) = (Window::default(), MAX_AGE * 2);
+        let mut window = Window::default();
+        let later = MAX_AGE * 2;
         let first = |window: &Window| window.chunks.front().map(|chunk| chunk.start.0);
         push(&mut window, "old", Duration::ZERO);
         push(&mut window, "new", later);
@@ -298,7 +302,8 @@ mod tests {
         let mut after_return = Encoder::new(Encoding::Text, StreamId(1).into(), Position(0));
         after_return.piece(b"\r", None, 0);
         let frames = [7, 7, 7 + FRAMES as u64, 8].map(|cursor| {
-            let (mut shared, mut alone) = (fresh.clone(), fresh.clone());
+            let mut shared = fresh.clone();
+            let mut alone = fresh.clone();
             let frame = append.events(&mut shared, cursor, Some).unwrap();
             let state = State { up_to_date: true, closed: false, cursor };
             assert_eq!(frame, alone.piece(&append.bytes, Some(state), cursor));

@@ -146,7 +146,8 @@ pub enum Next {
 impl Reader {
     /// Adds a reader to a stream's audience.
     pub fn new(shared: &Arc<Shared>, target: &Target) -> Reader {
-        let (id, offsets) = (target.id, target.lineage.id());
+        let id = target.id;
+        let offsets = target.lineage.id();
         let counted = shared.streams.load().as_deref().and_then(|streams| streams.count_reader(id));
         let mut streams = shared.audiences.streams.lock();
         let audience = streams.get(&(id, offsets)).and_then(Weak::upgrade).unwrap_or_else(|| {

@@ -38,7 +38,9 @@ impl Source {
         wait: Duration,
         node: Option<NodeId>,
     ) -> BoxFuture<'_, ReadResult> {
-        let (stream, offsets, is_authorized) = (self.id, self.offsets, self.shared.auth.is_some());
+        let stream = self.id;
+        let offsets = self.offsets;
+        let is_authorized = self.shared.auth.is_some();
         let query = Query { stream, offsets, from, limit, wait, is_new: wait.is_zero(), is_authorized };
         match self.shared.log.view().version() >= V16 {
             true => Box::pin(self.retry(query, node)),
@@ -50,7 +52,8 @@ impl Source {
     async fn retry(&self, mut query: Query, mut node: Option<NodeId>) -> ReadResult {
         let env = &self.shared.env;
         let mut backoff = Backoff::new(FIRST_RETRY_DELAY, MAX_RETRY_DELAY);
-        let (mut limit, mut deadline) = (query.wait + REQUEST_TIMEOUT, None);
+        let mut limit = query.wait + REQUEST_TIMEOUT;
+        let mut deadline = None;
         loop {
             let cause = match env.timeout(limit, self.attempt(query, node.take())).await {
                 Some(Err(ReadError::Moved(owner))) => {
@@ -61,7 +64,8 @@ impl Source {
                 Some(result) => return result,
                 None => "timed out waiting for the stream's owner".to_owned(),
             };
-            let (now, delay) = (env.clock.monotonic(), backoff.next_delay());
+            let now = env.clock.monotonic();
+            let delay = backoff.next_delay();
             limit = deadline.get_or_insert(now + REQUEST_TIMEOUT).saturating_sub(now + delay);
             if limit.is_zero() || (limit < REQUEST_TIMEOUT - CUT_OFF_TIMEOUT && self.shared.is_cut_off()) {
                 return Err(ReadError::Unavailable(cause));
@@ -147,7 +151,8 @@ impl Sessions {
 fn watch_sessions(log: Arc<dyn Log>) -> watch::Receiver<()> {
     let (sender, receiver) = watch::channel(());
     tokio::spawn(async move {
-        let (mut views, mut known) = (log.views(), Vec::new());
+        let mut views = log.views();
+        let mut known = Vec::new();
         loop {
             let sessions: Vec<Session> = log.view().sessions().map(|live| live.session).collect();
             if sessions != known {

@@ -27,7 +27,8 @@ pub fn check(input: &[u8]) {
 
 /// The frames before the first error.
 fn split(input: &[u8], chunk: usize) -> Vec<Frame> {
-    let (mut frames, mut all) = (Frames::default(), Vec::new());
+    let mut frames = Frames::default();
+    let mut all = Vec::new();
     for chunk in input.chunks(chunk) {
         frames.push(Bytes::copy_from_slice(chunk));
         all.extend(std::iter::from_fn(|| frames.pop().ok()?));

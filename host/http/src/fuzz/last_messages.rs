@@ -12,7 +12,9 @@ pub fn check(input: &[u8]) {
 
     let Ok(append) = split(input, EmptyArray::Rejected) else { return };
     let stored = append.repeat(2);
-    let (mut forward, mut commas, mut at) = (Boundaries::default(), Vec::new(), 0);
+    let mut forward = Boundaries::default();
+    let mut commas = Vec::new();
+    let mut at = 0;
     while let Some(length) = forward.first_end(&stored[at..]) {
         at += length;
         commas.push(at - 1);
@@ -27,7 +29,9 @@ pub fn check(input: &[u8]) {
 /// The separators in ascending order, which must be the same for each size of piece.
 fn separators(unit: Unit, bytes: &[u8]) -> Vec<usize> {
     let [whole, others @ ..] = [usize::MAX, 1, 2, 7].map(|size| {
-        let (mut scan, mut found, mut start) = (BackwardScan::new(unit), Vec::new(), bytes.len());
+        let mut scan = BackwardScan::new(unit);
+        let mut found = Vec::new();
+        let mut start = bytes.len();
         for mut piece in bytes.rchunks(size) {
             start -= piece.len();
             while let Some(at) = scan.separator(piece) {

@@ -43,7 +43,8 @@ pub async fn handle(
     id: &HeaderValue,
     upload: &mut Upload,
 ) -> Result<Response<Body>, Problem> {
-    let (head, deadline) = (input.head, upload.deadline());
+    let head = input.head;
+    let deadline = upload.deadline();
     let name = root.strip_suffix('/').unwrap_or(root);
     let canonical = canonical_name(name);
     match &upload.credential {
@@ -95,7 +96,8 @@ async fn attempt(
     id: &HeaderValue,
     upload: &mut Upload,
 ) -> Result<Response<Body>, Problem> {
-    let (head, deadline) = (input.head, upload.deadline());
+    let head = input.head;
+    let deadline = upload.deadline();
     let result = match perform(shared, head, name, action, deadline).await {
         // The stream is open, which has waited for the archive.
         Ok(response) if action == Action::Renew => return Ok(response),

@@ -76,7 +76,8 @@ impl Follower {
     ) -> Follower {
         let encoding = Encoding::of(&read.content_type);
         // Jitter spreads the reconnects.
-        let (env, life) = (&shared.env, shared.settings.sse_life);
+        let env = &shared.env;
+        let life = shared.settings.sse_life;
         let early = live::within(life / 6, env.entropy.u64());
         let expired = env.clock.sleep(limit_wait(upload.credential.as_ref(), env, life - early));
         let interrupted = shared.interruption(upload.reader.as_deref());

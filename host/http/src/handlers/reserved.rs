@@ -26,7 +26,8 @@ pub async fn handle(
     id: &HeaderValue,
     upload: &mut Upload,
 ) -> Result<Response<Body>, Problem> {
-    let (head, sender) = (input.head, input.sender);
+    let head = input.head;
+    let sender = input.sender;
     // The root is a prefix of every name that a subscription follows.
     if root.len() > MAX_NAME {
         return Err(BadName::TooLong.into());

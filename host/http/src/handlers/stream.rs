@@ -239,7 +239,8 @@ impl Handler<'_> {
             (None, Some(source)) => source.content_type.clone(),
             (given, _) => given.unwrap_or(headers::DEFAULT_CONTENT_TYPE).into(),
         };
-        let (expiry, retention) = (headers::expiry(requested)?, headers::retention(requested)?);
+        let expiry = headers::expiry(requested)?;
+        let retention = headers::retention(requested)?;
         let eof = headers::closes(requested);
         let mut body = upload.read().await?;
         if is_json(&content_type) && !body.is_empty() {
@@ -438,7 +439,8 @@ impl Handler<'_> {
                 (self.read_of(self.step(target, self.deadline, read).await?, target)?, None)
             }
         };
-        let (start, is_compressible) = (read.start, compression::is_compressible(&read.content_type));
+        let start = read.start;
+        let is_compressible = compression::is_compressible(&read.content_type);
         // Appends cannot change a page, and the offset of its end ties it to this stream.
         let (anchor, may_grow) = before.map_or((from, read.up_to_date), |end| (ReadFrom::At(end), false));
         let reason = self.close_reason(target.id, read.eof)?;

@@ -183,7 +183,9 @@ impl Handler<'_> {
                 more => more?,
             };
         }
-        let (cursor, start, is_open) = (self.cursor(client), read.start, !read.eof);
+        let cursor = self.cursor(client);
+        let start = read.start;
+        let is_open = !read.eof;
         let reason = self.reason_of(&read, &origin, target)?;
         let mut response = match read.is_empty() {
             true => live::nothing_new(&read, &target.lineage, cursor),
@@ -229,7 +231,8 @@ impl Handler<'_> {
         }
         let encoding = Encoding::of(&read.content_type);
         count(&self.shared.counters.sse_streams);
-        let (start, has_history) = (read.start, matches!(origin, Origin::History(_)));
+        let start = read.start;
+        let has_history = matches!(origin, Origin::History(_));
         let reader = match origin {
             Origin::Local | Origin::History(_) => Reader::new(self.shared, target),
             Origin::Remote(reader, _) => reader,

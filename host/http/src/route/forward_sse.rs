@@ -183,7 +183,9 @@ mod tests {
     fn large_events_are_forwarded_in_parts() {
         let text = "x".repeat(4 << 20);
         let all = sent(std::slice::from_ref(&text)).concat();
-        let (mut relay, mut passed, mut parts) = (Pieces::default(), Vec::new(), 0);
+        let mut relay = Pieces::default();
+        let mut passed = Vec::new();
+        let mut parts = 0;
         let control = all.find("event: control").unwrap();
         for part in all.as_bytes().chunks(70_001) {
             passed.extend_from_slice(&relay.take(part));

@@ -31,7 +31,8 @@ impl Router<'_> {
             _ => {}
         }
         count(&self.shared.counters.served);
-        let (head, deadline) = (self.head, self.upload.deadline());
+        let head = self.head;
+        let deadline = self.upload.deadline();
         let serve = Handler { shared: self.shared, streams: &streams, head, deadline };
         let cause = match self.request.operation {
             Operation::Create | Operation::Append => Cause::Write,

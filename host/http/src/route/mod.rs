@@ -87,7 +87,8 @@ impl Router<'_> {
 
     /// Routes the request until a node responds. Sets `seen` to the index of the view that chose that node.
     async fn attempt(&mut self, seen: &mut u64) -> Result<Response<Body>, Problem> {
-        let (shared, mut attempts) = (self.shared, Attempts::default());
+        let shared = self.shared;
+        let mut attempts = Attempts::default();
         loop {
             // No step may hold the view: an old one keeps the changes and the cache of its time in memory.
             let (target, (route, facts)) = {

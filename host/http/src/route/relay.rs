@@ -18,7 +18,9 @@ impl Router<'_> {
         if self.request.history.is_some() {
             return None;
         }
-        let (shared, head, query) = (self.shared, self.head, self.request.query);
+        let shared = self.shared;
+        let head = self.head;
+        let query = self.request.query;
         let target = {
             let view = shared.log.view();
             Target::find(&view, head.uri.path()).filter(|_| view.version() >= V16)?

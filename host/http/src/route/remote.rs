@@ -65,7 +65,8 @@ impl Router<'_> {
         owner: NodeId,
     ) -> Result<Response<Body>, Problem> {
         let counters = &self.shared.counters;
-        let (head, operation) = (self.head, self.request.operation);
+        let head = self.head;
+        let operation = self.request.operation;
         if self.input.sender == Sender::Peer {
             count(&counters.relays_refused);
             return Err(Problem::no_owner("request was forwarded to a node that does not own the stream"));

@@ -375,7 +375,8 @@ impl Upload {
         if !self.held_back || self.check_length(self.shared.settings.memory.max_body()).is_ok() {
             return Ok((self.take()?, false));
         }
-        let (delay, body) = (self.shared.env.clock.sleep(CONTINUE_DELAY), self.take()?);
+        let delay = self.shared.env.clock.sleep(CONTINUE_DELAY);
+        let body = self.take()?;
         let frames = delay.map(|()| BodyStream::new(body)).flatten_stream();
         Ok((StreamBody::new(frames).boxed_unsync(), true))
     }
@@ -429,7 +430,8 @@ impl Drop for Upload {
         }
         let State::Wire(incoming) = std::mem::replace(&mut self.place, State::Gone) else { return };
         if !incoming.is_end_stream() && !self.held_back {
-            let (shared, credential) = (self.shared.clone(), self.credential.take());
+            let shared = self.shared.clone();
+            let credential = self.credential.take();
             tokio::spawn(async move { drain(incoming, &shared, credential.as_ref()).await });
         }
     }

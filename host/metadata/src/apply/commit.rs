@@ -18,7 +18,8 @@ impl Apply<'_> {
         kept: &BTreeMap<StreamId, u8>,
         close_reasons: &CloseReasons,
     ) -> CommandResult {
-        let (mut rejected, mut reasons) = (Vec::new(), BTreeMap::new());
+        let mut rejected = Vec::new();
+        let mut reasons = BTreeMap::new();
         for run in runs {
             // After a rejected run, the stream's later runs would be at the wrong position.
             let result = match reasons.get(&run.stream).cloned() {
@@ -248,7 +249,8 @@ mod tests {
 
     /// One run of 100 bytes, which is trimmed to 50. A fork needs the first 10.
     fn trimmed_source(version: u32) -> (Cluster, StreamId) {
-        let (mut cluster, one) = (Cluster::at_version(version), session(1, 100));
+        let mut cluster = Cluster::at_version(version);
+        let one = session(1, 100);
         let source = cluster.create_as(one, CreateStream { body: Some(run(one, 0, 0, 100)), ..create("/s") });
         let fork = Some(ForkOf { source, epoch: StreamEpoch(0), at: Position(10) });
         cluster.create_as(one, CreateStream { fork, ..create("/fork") });

@@ -6,7 +6,8 @@ use crate::defaults::{Defaults, MAX_DEFAULTS};
 
 impl Apply<'_> {
     pub(super) fn set_defaults(&mut self, prefix: &str, defaults: Option<Defaults>) -> CommandResult {
-        let (table, prefix) = (&mut self.state.defaults, prefix.to_owned());
+        let table = &mut self.state.defaults;
+        let prefix = prefix.to_owned();
         let previous = table.get(&prefix).copied();
         if previous == defaults {
             return Ok(Done::Redundant(Answer::Done));

@@ -104,7 +104,8 @@ impl State {
             return None;
         };
         let mut decides = self.active.policy != Digest::BUILTIN;
-        let (mut asks, mut evicted) = (false, Vec::new());
+        let mut asks = false;
+        let mut evicted = Vec::new();
         for command in &batch.commands {
             match command {
                 Command::ActivatePolicy { policy, .. }

@@ -25,7 +25,8 @@ impl Apply<'_> {
         if self.state.is_enforced() {
             self.check_basis(basis.ok_or(Rejection::StaleDecision)?)?;
         }
-        let (from, node) = (stream.ownership.last_node(), Some(self.by.node));
+        let from = stream.ownership.last_node();
+        let node = Some(self.by.node);
         if from != node {
             let reason = OPENED_BY_RECEIVER.into();
             let decision = Decision { node, by: Digest::BUILTIN, failed: false, reason };

@@ -72,7 +72,8 @@ impl Apply<'_> {
             None if self.state.proposer_decides() => return Err(Rejection::StaleDecision),
             None => self.state.decide_placement(self.placement, self.by.node, stream, &candidates, cause),
         };
-        let (from, trigger) = (stream.ownership.last_node(), self.state.trigger_for(stream));
+        let from = stream.ownership.last_node();
+        let trigger = self.state.trigger_for(stream);
         let Decision { node, by, failed, .. } = decision;
         let (ownership, answer) = match node {
             None if candidates.is_empty() => return Err(Rejection::NoCandidate),
@@ -156,8 +157,10 @@ impl Apply<'_> {
         decision: Decision,
     ) {
         if self.state.version >= V15 {
-            let (index, at_ms) = (self.index, self.at_ms);
-            let (policy, activation) = (self.state.active.policy, self.state.active.index);
+            let index = self.index;
+            let at_ms = self.at_ms;
+            let policy = self.state.active.policy;
+            let activation = self.state.active.index;
             self.state.history.push(id, Event { index, at_ms, trigger, from, policy, activation, decision });
             self.placement.decided(self.state, id, self.by.node);
         }

@@ -82,7 +82,8 @@ impl Apply<'_> {
         check_size(&settings.config)?;
         let settings = if policy == Digest::BUILTIN { Settings::default() } else { settings.clone() };
         let active = &self.state.active;
-        let (old, new) = ((active.policy, self.state.policy_settings().clone()), (policy, settings));
+        let old = (active.policy, self.state.policy_settings().clone());
+        let new = (policy, settings);
         if old == new || after.is_some_and(|after| after != active.index) {
             return Ok(Done::Redundant(Answer::Policy(active.policy)));
         }
@@ -256,7 +257,9 @@ impl Apply<'_> {
     }
 
     fn note(&mut self, change: PolicyChange, policy: Digest, name: Arc<str>, why: Arc<str>) {
-        let (index, at_ms, by) = (self.index, self.at_ms, self.by);
+        let index = self.index;
+        let at_ms = self.at_ms;
+        let by = self.by;
         let audit = Audit { index, at_ms, by, change, policy, name, why };
         let trail = self.state.audit.map();
         let next = trail.get_max().map_or(0, |(number, _)| number + 1);

@@ -6,7 +6,8 @@ use crate::tenant::{MAX_QUOTAS, Quota, Quotas};
 
 impl Apply<'_> {
     pub(super) fn set_quota(&mut self, prefix: &str, each: bool, quota: Option<Quota>) -> CommandResult {
-        let (table, prefix) = (&mut self.state.quotas, prefix.to_owned());
+        let table = &mut self.state.quotas;
+        let prefix = prefix.to_owned();
         let old = table.get(&prefix).copied().unwrap_or_default();
         let new = if each { Quotas { each: quota, ..old } } else { Quotas { own: quota, ..old } };
         if new == old {

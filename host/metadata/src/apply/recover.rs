@@ -27,7 +27,8 @@ impl Apply<'_> {
         };
         // Restored if the last part is rejected. The clone only increments a few reference counts.
         let before = last.then(|| self.state.clone());
-        let (mut skipped, mut lost) = (Vec::new(), Vec::new());
+        let mut skipped = Vec::new();
+        let mut lost = Vec::new();
         for (n, found) in streams.iter().enumerate() {
             let more = streams.get(n + 1).is_some_and(|next| next.run.stream == found.run.stream);
             match self.recover_stream(session, owner, found, more, reasons) {

@@ -116,7 +116,8 @@ impl Apply<'_> {
     pub(super) fn delete_stream(&mut self, id: StreamId, epoch: StreamEpoch) -> CommandResult {
         let stream = self.stream_at(id, epoch)?;
         self.not_open_elsewhere(stream)?;
-        let (start, fork) = (stream.start, stream.fork);
+        let start = stream.start;
+        let fork = stream.fork;
         if stream.forks > 0 {
             self.state.change_stream(id, |stream| {
                 stream.deleted = true;

@@ -19,7 +19,8 @@ impl Apply<'_> {
         if start > stream.end {
             return Err(Rejection::NotCommitted(stream.end));
         }
-        let (before, fork) = (stream.start, stream.fork);
+        let before = stream.start;
+        let fork = stream.fork;
         if start <= before {
             return Ok(Done::Redundant(Answer::Done));
         }
@@ -67,7 +68,8 @@ impl Apply<'_> {
         if stream.runs.before(start).next().is_none() {
             return;
         }
-        let (mut unneeded, mut from) = (Vec::new(), Position(0));
+        let mut unneeded = Vec::new();
+        let mut from = Position(0);
         for (needed_from, needed_to) in self.state.needed_by_forks(id) {
             unneeded.push(from..needed_from.min(start));
             from = needed_to;
@@ -102,7 +104,8 @@ impl State {
 
     /// The ranges of a stream that its forks and their descendants can read, sorted and merged.
     fn needed_by_forks(&self, id: StreamId) -> Vec<(Position, Position)> {
-        let (mut parts, mut sources) = (Vec::new(), vec![(id, Position(u64::MAX))]);
+        let mut parts = Vec::new();
+        let mut sources = vec![(id, Position(u64::MAX))];
         while let Some((source, end)) = sources.pop() {
             for stream in self.forks_of(source) {
                 let Some(fork) = stream.fork else { continue };

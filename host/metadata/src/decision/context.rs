@@ -205,7 +205,8 @@ impl State {
             return Ok(None);
         }
         let name = crate::canonical_name(&stream.name);
-        let (policy, config) = (self.active.policy, &self.policy_settings().config);
+        let policy = self.active.policy;
+        let config = &self.policy_settings().config;
         let group = placement.group(&GroupRequest { policy, config, name: &name })?;
         group.map(|group| group_prefix(&name, &group).map_err(Verdict::Fault)).transpose()
     }

@@ -121,12 +121,14 @@ impl State {
             placement.suspended(policy);
             return native(candidates, true, "the policy is suspended after repeated failures");
         }
-        let (settings, subject) = (self.policy_settings(), &mut self.subject(needs, proposer, stream));
+        let settings = self.policy_settings();
+        let subject = &mut self.subject(needs, proposer, stream);
         if settings.can_refuse {
             // The spelling of a name from version 14 must not evade a rule.
             subject.name = crate::canonical_name(&stream.name).into();
         }
-        let (config, previous) = (&settings.config, stream.ownership.last_node());
+        let config = &settings.config;
+        let previous = stream.ownership.last_node();
         let context = self.inputs(placement).any().then_some(context);
         let request = PlaceRequest { policy, config, subject, candidates, previous, trigger, context };
         self.interpret(placement, placement.decide(&request), candidates)
@@ -245,7 +247,8 @@ impl State {
         candidates: &[Candidate],
         cause: Cause,
     ) -> (Decision, Option<Arc<str>>) {
-        let (incumbent, trigger) = (self.incumbent(stream), self.trigger_for(stream));
+        let incumbent = self.incumbent(stream);
+        let trigger = self.trigger_for(stream);
         let mut context = match self.context(placement, stream) {
             Ok(context) => context,
             Err(verdict) => {
@@ -321,7 +324,8 @@ impl State {
         if self.version < V15 {
             return Command::Transfer { stream, epoch, target };
         }
-        let (basis, reason) = (self.constraints_index(), clean_reason(reason.as_ref()));
+        let basis = self.constraints_index();
+        let reason = clean_reason(reason.as_ref());
         Command::TransferChecked {
             stream,
             epoch,

@@ -167,7 +167,8 @@ impl State {
 
     /// Earlier activations. A rollback restores the last one.
     pub fn rollback_stack(&self) -> Vec<(Digest, Settings)> {
-        let (policies, settings) = (&self.active.before, &self.deployment.before);
+        let policies = &self.active.before;
+        let settings = &self.deployment.before;
         let defaults =
             std::iter::repeat_n(Settings::default(), policies.len().saturating_sub(settings.len()));
         policies.iter().copied().zip(defaults.chain(settings.iter().cloned())).collect()

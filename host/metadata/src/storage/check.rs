@@ -84,8 +84,9 @@ impl State {
     /// Recomputes the digests, and the indexes of names and of references. Garbage collection relies on the latter.
     pub(crate) fn check_rows(&self) -> Result<(), DecodeError> {
         catch_failure(|| {
-            let (mut streams, mut runs, mut expected) =
-                (Tally::default(), RunTotals::default(), Fingerprint::default());
+            let mut streams = Tally::default();
+            let mut runs = RunTotals::default();
+            let mut expected = Fingerprint::default();
             let mut add_runs = |id: StreamId, all: &Runs, expected: &mut Fingerprint| {
                 for run in all.scan() {
                     runs.add(id, &run);

@@ -237,7 +237,8 @@ pub(crate) fn scan_table<'a, K: Key>(
         Bound::Unbounded => Bound::Included(otherwise),
         bound => bound.as_ref().map(|key| prefix.key(key)),
     };
-    let (from, to) = (encode(&range.0, prefix.bytes()), encode(&range.1, prefix.end()));
+    let from = encode(&range.0, prefix.bytes());
+    let to = encode(&range.1, prefix.end());
     let prefix_len = prefix.bytes().len();
     Scan::new(Some(base.clone()), from, to, order).map(move |(key, value)| {
         let mut rest = &key[prefix_len..];

@@ -152,7 +152,9 @@ impl Scan {
     fn read_page(&mut self) -> Option<()> {
         let range = (self.from.as_ref().map(Vec::as_slice), self.to.as_ref().map(Vec::as_slice));
         let base = self.base.take().filter(|_| !is_empty(range))?;
-        let (mut rows, mut bytes, mut is_full) = (Vec::new(), 0, false);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        let mut is_full = false;
         base.scan(range, self.order, &mut |row| {
             bytes += row.0.len() + row.1.len();
             rows.push(row);
@@ -195,7 +197,8 @@ pub(crate) fn merge<K: Ord, V>(
     stored: impl Iterator<Item = (K, V)>,
     order: Order,
 ) -> impl Iterator<Item = (K, V)> {
-    let (mut changes, mut stored) = (changes.peekable(), stored.peekable());
+    let mut changes = changes.peekable();
+    let mut stored = stored.peekable();
     std::iter::from_fn(move || {
         loop {
             let first = match (changes.peek(), stored.peek()) {

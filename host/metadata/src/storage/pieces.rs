@@ -17,7 +17,9 @@ pub struct PieceIndex(Layer<(ObjectKey, u64), Unhashed<(StreamId, Piece)>>);
 impl PieceIndex {
     /// Indexes the objects that pass `filter`. It uses the empty `sink` only for a large state. Blocks.
     pub fn new(state: &State, filter: impl Fn(ObjectKey) -> bool, sink: &dyn Sink) -> io::Result<PieceIndex> {
-        let (mut pieces, mut base, prefix) = (Layer::new(), None, Tag::References.prefix());
+        let mut pieces = Layer::new();
+        let mut base = None;
+        let prefix = Tag::References.prefix();
         for stream in state.streams.scan() {
             for piece in state.pieces_of(&stream).filter(|piece| filter(piece.object())) {
                 pieces.replace((piece.object(), pieces.len()), None, Some(Unhashed((stream.id, piece))));

@@ -110,7 +110,8 @@ impl State {
 
     /// The subscriptions that may follow the stream of this name.
     pub(crate) fn possible_followers(&self, name: &str) -> Vec<SubscriptionId> {
-        let (following, key) = (&self.derived.following, self.name_key(name));
+        let following = &self.derived.following;
+        let key = self.name_key(name);
         let ids = following.possible_followers(&key).chain(following.named.get(&*key)).flat_map(OrdSet::iter);
         let mut ids: Vec<SubscriptionId> = ids.copied().collect();
         if key != name {
@@ -127,7 +128,8 @@ impl State {
     /// The largest number of patterns that may match a single stream at or below `anchor`.
     pub(crate) fn overlapping_patterns(&self, anchor: &str) -> usize {
         let anchor = &*self.anchor_key(anchor);
-        let (following, begin) = (&self.derived.following, format!("{anchor}/"));
+        let following = &self.derived.following;
+        let begin = format!("{anchor}/");
         let below = following.patterns.range::<_, Arc<str>>(Arc::from(&*begin)..).map(|(place, _)| &**place);
         let places = below.take_while(|place| place.starts_with(&*begin)).chain([anchor]);
         places.map(|place| following.possible_followers(place).map(OrdSet::len).sum()).max().unwrap_or(0)
@@ -173,7 +175,8 @@ impl State {
     /// Applies the name rules of a new cluster version to the existing subscriptions.
     pub(crate) fn reindex_subscriptions(&mut self, before: &State) {
         for subscription in before.subscriptions() {
-            let (id, interest) = (subscription.id, &*subscription.interest);
+            let id = subscription.id;
+            let interest = &*subscription.interest;
             let keys = self.index_keys(interest);
             self.derived.following.drop_anchors(id, before.index_keys(interest));
             self.derived.following.add_anchors(id, keys);
@@ -270,7 +273,8 @@ impl State {
     pub(crate) fn add_subscription_with(&mut self, new: Subscription, unread: Index<StreamId>) {
         self.derived.following.unread.insert(new.id, unread);
         let keys = self.index_keys(&new.interest);
-        let (id, following) = (new.id, &mut self.derived.following);
+        let id = new.id;
+        let following = &mut self.derived.following;
         following.names.entry(subscription_key(&new.interest.root, &new.name)).or_default().insert(id);
         following.add_anchors(id, keys);
         following.bytes += bytes_of(&new);
@@ -294,7 +298,8 @@ impl State {
         self.derived.following.cursors += new.cursors.len() as u64;
         self.derived.following.cursors -= old.cursors.len() as u64;
         if !Arc::ptr_eq(&old.interest, &new.interest) {
-            let (old_keys, keys) = (self.index_keys(&old.interest), self.index_keys(&new.interest));
+            let old_keys = self.index_keys(&old.interest);
+            let keys = self.index_keys(&new.interest);
             self.derived.following.drop_anchors(id, old_keys);
             self.derived.following.add_anchors(id, keys);
             self.derived.following.bytes += bytes_of(&new);

@@ -8,7 +8,8 @@ use crate::model::MAX_SEGMENTS;
 /// Whether a path matches a pattern. A path with more than [`MAX_SEGMENTS`] segments cannot name a stream and
 /// never matches. Apply calls this often, so it compares each pair of segments at most once.
 pub fn matches(pattern: &str, path: &str) -> bool {
-    let (mut segments, mut count) = ([""; MAX_SEGMENTS], 0);
+    let mut segments = [""; MAX_SEGMENTS];
+    let mut count = 0;
     for segment in path.split('/') {
         let Some(free) = segments.get_mut(count) else { return false };
         *free = segment;

@@ -4,7 +4,9 @@ use super::*;
 use crate::access::{AccessCommand, MAX_TOKENS, RateLimits, Token, TokenId, UrlKey};
 
 pub(super) fn token(created_ms: u64, expires_ms: Option<u64>) -> std::sync::Arc<Token> {
-    let (hash, prefixes, limits) = (sha256(b"text"), vec!["/a/".to_owned()], RateLimits::default());
+    let hash = sha256(b"text");
+    let prefixes = vec!["/a/".to_owned()];
+    let limits = RateLimits::default();
     Token { hash, name: None, prefixes, permissions: 1, limits, created_ms, expires_ms }.into()
 }
 
@@ -22,7 +24,8 @@ fn upgraded() -> Cluster {
 #[test]
 fn tokens_survive_snapshots_until_revoked() {
     assert_eq!(create(7, 0).since(), version::V15);
-    let (mut cluster, one) = (upgraded(), session(1, 100));
+    let mut cluster = upgraded();
+    let one = session(1, 100);
     applied(cluster.propose(one, create(7, 0)));
     redundant(cluster.propose(one, create(7, 0)));
     assert_eq!(rejected(cluster.propose(one, create(7, 1))), Rejection::TokenTaken(TokenId(7)));
@@ -39,7 +42,8 @@ fn tokens_survive_snapshots_until_revoked() {
 
 #[test]
 fn a_full_table_drops_only_expired_tokens() {
-    let (mut cluster, one) = (upgraded(), session(1, 100));
+    let mut cluster = upgraded();
+    let one = session(1, 100);
     for id in 1..=MAX_TOKENS as u64 {
         cluster.state.tokens.insert(TokenId(id), token(0, (id <= 2).then_some(50)));
     }
@@ -50,7 +54,8 @@ fn a_full_table_drops_only_expired_tokens() {
 
 #[test]
 fn first_url_key_wins_and_two_are_kept() {
-    let (mut cluster, one) = (upgraded(), session(1, 100));
+    let mut cluster = upgraded();
+    let one = session(1, 100);
     let key = |byte| UrlKey { secret: [byte; 32], created_ms: 0 };
     for number in 1..=3 {
         applied(cluster.propose(one, Command::Access(AccessCommand::AddUrlKey(number, key(77)))));
@@ -63,7 +68,8 @@ fn first_url_key_wins_and_two_are_kept() {
 
 #[test]
 fn permissions_that_version_15_would_ignore_need_version_16() {
-    let (mut cluster, one) = (upgraded(), session(1, 100));
+    let mut cluster = upgraded();
+    let one = session(1, 100);
     let with = |permissions| {
         let token = Token { permissions, ..Token::clone(&token(0, None)) };
         Command::Access(AccessCommand::CreateToken(TokenId(7), token.into()))

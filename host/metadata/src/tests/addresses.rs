@@ -12,7 +12,8 @@ fn advertise(count: usize) -> Command {
 #[test]
 fn addresses_survive_snapshots_but_not_sessions() {
     assert_eq!(advertise(1).since(), version::V15);
-    let (mut cluster, one) = (Cluster::default(), session(1, 100));
+    let mut cluster = Cluster::default();
+    let one = session(1, 100);
     cluster.entry(&Entry::Upgrade(version::V15));
     applied(cluster.register(registration(1, 100)));
     applied(cluster.propose(one, advertise(2)));

@@ -12,7 +12,8 @@ fn not_registered(by: RetiredBy, session: Session) -> Rejection {
 /// Cases: ATT-01.
 #[test]
 fn open_does_not_depend_on_placement() {
-    let (mut most, mut odd) = (Cluster::of(3), Cluster::of(3));
+    let mut most = Cluster::of(3);
+    let mut odd = Cluster::of(3);
     odd.placement = Fake::choosing(Choice::Node(NodeId(3)));
     let one = session(1, 100);
     let mut stream = StreamId(0);
@@ -63,7 +64,8 @@ fn rejected_run_blocks_trim_and_close() {
 #[test]
 fn duplicate_proposals_do_not_affect_successors() {
     let mut cluster = Cluster::of(2);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let entry =
         |number, command| Entry::Batch(Batch { session: one, number, at_ms: 0, commands: vec![command] });
     let epoch = StreamEpoch(0);
@@ -149,7 +151,8 @@ fn eviction_unplaces_placed_streams() {
 #[test]
 fn transfer_survives_source_restart() {
     let mut cluster = Cluster::of(3);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let stream = cluster.opened(one, "/s");
     applied(cluster.transfer(one, stream, 1, 2));
     applied(cluster.register(registration(1, 200)));
@@ -166,8 +169,10 @@ fn transfer_survives_source_restart() {
 #[test]
 fn evicting_the_target_leaves_no_transfer() {
     let mut cluster = Cluster::of(3);
-    let (one, three) = (session(1, 100), session(3, 100));
-    let (a, b) = (cluster.opened(one, "/a"), cluster.opened(one, "/b"));
+    let one = session(1, 100);
+    let three = session(3, 100);
+    let a = cluster.opened(one, "/a");
+    let b = cluster.opened(one, "/b");
     applied(cluster.transfer(one, a, 1, 2));
     applied(cluster.transfer(one, b, 1, 2));
     applied(cluster.close(one, b, 1, 0));
@@ -185,7 +190,9 @@ fn evicting_the_target_leaves_no_transfer() {
 #[test]
 fn third_node_open_leaves_no_transfer() {
     let mut cluster = Cluster::of(3);
-    let (one, two, three) = (session(1, 100), session(2, 100), session(3, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
+    let three = session(3, 100);
     let stream = cluster.opened(one, "/s");
     applied(cluster.transfer(one, stream, 1, 2));
     assert_eq!(rejected(cluster.open(three, stream, 1)), Rejection::OpenElsewhere(one));
@@ -204,7 +211,8 @@ fn third_node_open_leaves_no_transfer() {
 #[test]
 fn any_node_may_request_a_transfer() {
     let mut cluster = Cluster::of(3);
-    let (one, three) = (session(1, 100), session(3, 100));
+    let one = session(1, 100);
+    let three = session(3, 100);
     let stream = cluster.opened(one, "/s");
     applied(cluster.evict(three, one));
     applied(cluster.transfer(three, stream, 1, 2));
@@ -234,7 +242,8 @@ fn create_with_body_is_atomic() {
 #[test]
 fn delete_waits_for_recovery() {
     let mut cluster = Cluster::of(3);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let stream = cluster.opened(two, "/s");
     applied(cluster.evict(one, two));
     assert_eq!(rejected(cluster.delete(one, stream, 1)), Rejection::WaitsForRecovery(two));
@@ -248,7 +257,8 @@ fn delete_waits_for_recovery() {
 #[test]
 fn stale_expiry_spares_a_reopened_stream() {
     let mut cluster = Cluster::of(3);
-    let (one, three) = (session(1, 100), session(3, 100));
+    let one = session(1, 100);
+    let three = session(3, 100);
     let stream = cluster.opened(one, "/s");
     applied(cluster.close(one, stream, 1, 0));
     applied(cluster.open(one, stream, 1));
@@ -264,7 +274,8 @@ fn stale_expiry_spares_a_reopened_stream() {
 #[test]
 fn fork_requires_committed_data_and_ownership() {
     let mut cluster = Cluster::of(2);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let source = cluster.opened(one, "/s");
     applied(cluster.commit_one(one, source, 1, run(one, 0, 0, 10)));
     let fork = |epoch, at| {
@@ -286,8 +297,10 @@ fn fork_requires_committed_data_and_ownership() {
 #[test]
 fn former_owner_commands_are_rejected() {
     let mut cluster = Cluster::of(2);
-    let (one, two) = (session(1, 100), session(2, 100));
-    let (closed, deleted) = (cluster.opened(one, "/closed"), cluster.opened(one, "/deleted"));
+    let one = session(1, 100);
+    let two = session(2, 100);
+    let closed = cluster.opened(one, "/closed");
+    let deleted = cluster.opened(one, "/deleted");
     applied(cluster.close(one, closed, 1, 0));
     applied(cluster.delete(one, deleted, 1));
     applied(cluster.open(two, closed, 1));
@@ -311,7 +324,8 @@ fn former_owner_commands_are_rejected() {
 #[test]
 fn runs_cannot_reference_foreign_objects() {
     let mut cluster = Cluster::of(2);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     applied(cluster.evict(two, one));
     applied(cluster.recover(two, one, vec![], true));
     applied(cluster.register(Register { continues: Some(Epoch(100)), ..registration(1, 200) }));
@@ -346,7 +360,9 @@ fn replaced_process_cannot_register_again() {
 #[test]
 fn partial_recovery_does_not_block_commits() {
     let mut cluster = Cluster::of(3);
-    let (one, three, two) = (session(1, 100), session(3, 100), session(2, 100));
+    let one = session(1, 100);
+    let three = session(3, 100);
+    let two = session(2, 100);
     let streams: Vec<StreamId> = (0..10).map(|n| cluster.opened(two, &format!("/{n}"))).collect();
     applied(cluster.evict(one, two));
     for (n, part) in streams.chunks(2).enumerate() {
@@ -366,7 +382,8 @@ fn partial_recovery_does_not_block_commits() {
 #[test]
 fn damaged_stream_does_not_block_recovery() {
     let mut cluster = Cluster::of(3);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let streams: Vec<StreamId> = (0..10).map(|n| cluster.opened(two, &format!("/{n}"))).collect();
     applied(cluster.evict(one, two));
     let found = streams.iter().enumerate();
@@ -393,9 +410,11 @@ fn damaged_stream_does_not_block_recovery() {
 /// Cases: ATT-23.
 #[test]
 fn reset_repairs_diverged_placement() {
-    let (mut left, mut right) = (Cluster::of(3), Cluster::of(3));
+    let mut left = Cluster::of(3);
+    let mut right = Cluster::of(3);
     right.placement = Fake::choosing(Choice::Node(NodeId(3)));
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     for cluster in [&mut left, &mut right] {
         applied(cluster.propose(one, policies::put("p", b"p")));
         applied(cluster.propose(one, Command::ActivatePolicy { policy: sha256(b"p"), after: None }));

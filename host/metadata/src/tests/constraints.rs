@@ -58,7 +58,8 @@ fn owner(node: u64) -> Answer {
 
 #[test]
 fn refusals_do_not_affect_the_fencing_digest() {
-    let (mut refusing, mut placing) = (requiring("none"), requiring("none"));
+    let mut refusing = requiring("none");
+    let mut placing = requiring("none");
     placing.placement.verdict = None;
     let [refusal, placement] = [&mut refusing, &mut placing].map(|cluster| {
         let stream = cluster.create(ONE, "/a");
@@ -84,7 +85,8 @@ fn refusals_do_not_affect_the_fencing_digest() {
 #[test]
 fn failures_refuse_only_their_own_streams() {
     let mut cluster = requiring("z3");
-    let (bad, good) = (cluster.create(ONE, "/bad"), cluster.create(ONE, "/good"));
+    let bad = cluster.create(ONE, "/bad");
+    let good = cluster.create(ONE, "/good");
     for _ in 0..40 {
         let Answer::PlacementRefused(reason) = applied(cluster.place(ONE, bad)) else { panic!("placed") };
         assert!(reason.starts_with("the policy failed: panic panic") && reason.len() == MAX_REASON);
@@ -188,7 +190,8 @@ fn the_first_verdict_of_a_probation_stands() {
     cluster.state.version = version::V17;
     let start = |cluster: &mut Cluster| {
         let settings = Settings { config: Config::new("new"), ..cluster.state.policy_settings().clone() };
-        let (after, period) = (cluster.state.active_policy().index, std::time::Duration::from_secs(60));
+        let after = cluster.state.active_policy().index;
+        let period = std::time::Duration::from_secs(60);
         cluster.propose(ONE, Command::ActivateOnProbation { policy: sha256(b"p"), settings, after, period });
         cluster.state.active_policy().index
     };

@@ -152,7 +152,8 @@ fn extended<E: Default + PartialEq>(added: E) -> (Extended<E>, u8) {
 
 #[test]
 fn default_added_fields_change_nothing() {
-    let (old, new) = ((session(1, 100), 7u8), extended(TwoFields::default()));
+    let old = (session(1, 100), 7u8);
+    let new = extended(TwoFields::default());
     for encoding in [Encoding::Postcard, Encoding::MessagePack] {
         let bytes = encoding.append(&old, Vec::new());
         assert_eq!(encoding.append(&new, Vec::new()), bytes);
@@ -162,7 +163,8 @@ fn default_added_fields_change_nothing() {
     // `entry_hash.rs` hashes tuples of fields.
     assert_eq!(digest_of("stream", &(old, &new.0.added)), digest_of("stream", &old));
 
-    let (one, two) = (extended(OneField { weight: 5 }), extended(TwoFields { weight: 5, quota: 0 }));
+    let one = extended(OneField { weight: 5 });
+    let two = extended(TwoFields { weight: 5, quota: 0 });
     assert_eq!(encode(&one), b"\x92\x93\x01\x64\x81\x01\x05\x07");
     assert_eq!(encode(&two), encode(&one));
     assert_eq!(digest_of("entry", &two), digest_of("entry", &one));

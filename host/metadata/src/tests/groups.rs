@@ -133,7 +133,8 @@ fn concurrent_proposers_agree_on_a_home() {
     let mut cluster = grouping(V16);
     applied(cluster.propose(ONE, Command::ResetPlacement));
     let [a1, b1, b2, b3] = ["/a/1", "/b/1", "/b/2", "/b/3"].map(|name| cluster.create(ONE, name));
-    let (first, second) = (decided(&cluster, 1, &[a1, b1, b2]), decided(&cluster, 2, &[b3]));
+    let first = decided(&cluster, 1, &[a1, b1, b2]);
+    let second = decided(&cluster, 2, &[b3]);
     cluster.batch(ONE, first);
     cluster.batch(session(2, 100), second);
     assert_eq!([a1, b1, b2, b3].map(|it| cluster.stream(it).destination().unwrap().0), [1, 2, 2, 2]);
@@ -144,7 +145,8 @@ fn concurrent_proposers_agree_on_a_home() {
 
 #[test]
 fn groups_do_not_affect_the_fencing_digest() {
-    let (mut grouped, mut plain) = (grouping(V16), grouping(V16));
+    let mut grouped = grouping(V16);
+    let mut plain = grouping(V16);
     plain.placement = Fake::default();
     for cluster in [&mut grouped, &mut plain] {
         place(cluster, "/a/1");
@@ -185,14 +187,16 @@ fn only_a_first_use_has_a_cause() {
 
 #[test]
 fn version_15_ignores_optional_inputs() {
-    let (mut grouped, mut plain) = (grouping(V15), grouping(V15));
+    let mut grouped = grouping(V15);
+    let mut plain = grouping(V15);
     plain.placement.group = None;
     let logs = [&mut grouped, &mut plain].map(|cluster| {
         assert_eq!(["/a/1", "/a/2", "/a/3"].map(|name| place(cluster, name)), [1, 2, 3]);
         let stream = cluster.create(ONE, "/a/4");
         let first = Command::PlaceFirst { stream, cause: Cause::Read };
         assert_eq!(rejected(cluster.propose(ONE, first)), Rejection::NeedsVersion(V16));
-        let (state, group) = (&cluster.state, Some("/a".into()));
+        let state = &cluster.state;
+        let group = Some("/a".into());
         let decision = &state.history(StreamId(1))[0].decision;
         let mut commands = decided(cluster, 1, &[stream]);
         commands.push(state.decided_transfer(
@@ -218,7 +222,8 @@ fn version_15_commands_keep_their_encoding() {
     enum Released {
         PlaceDecided { stream: StreamId, basis: u64, decision: Decision },
     }
-    let (stream, basis) = (StreamId(1), 2);
+    let stream = StreamId(1);
+    let basis = 2;
     let decision = Decision { node: None, by: Digest::BUILTIN, failed: false, reason: "no".into() };
     let released = Released::PlaceDecided { stream, basis, decision: decision.clone() };
     let current = Command::PlaceDecided { stream, basis, decision, added: Default::default() };

@@ -46,7 +46,9 @@ fn each_relapse_doubles_the_steady_period() {
 
 #[test]
 fn a_grade_survives_an_eviction_but_not_a_restart() {
-    let (mut cluster, two, bound) = (two_nodes(), session(2, 100), Duration::from_millis(500));
+    let mut cluster = two_nodes();
+    let two = session(2, 100);
+    let bound = Duration::from_millis(500);
     applied(cluster.propose(two, Command::BoundLease { bound }));
     applied(grade(&mut cluster, Grade::Unfit));
     applied(cluster.evict(session(1, 100), two));

@@ -226,7 +226,8 @@ fn check_stream(state: &State, stream: &Stream) {
 
 /// A fork's sources contain all the data that it inherits, however they were trimmed.
 fn check_inherited(state: &State, fork: &Stream) {
-    let (mut part, mut to) = (fork, fork.end);
+    let mut part = fork;
+    let mut to = fork.end;
     while fork.start < to {
         let begin = part.fork.map_or(Position(0), |fork| fork.at);
         let mut at = fork.start.max(begin);

@@ -7,7 +7,8 @@ use crate::version::{V17, V18};
 
 /// An open stream with runs of one byte, each in its own object.
 fn long_stream(version: u32, runs: u64) -> (Cluster, Session, StreamId) {
-    let (mut cluster, by) = (Cluster::at_version(version), session(1, 100));
+    let mut cluster = Cluster::at_version(version);
+    let by = session(1, 100);
     let id = cluster.opened(by, "/long");
     // Checking the invariants would visit every run.
     (0..runs).for_each(|n| cluster.state.add_run(&stream_run(id, 1, Some(run(by, n, n, n + 1)))));

@@ -20,7 +20,8 @@ fn with_two_runs(cluster: &mut Cluster, by: Session, name: &str) -> StreamId {
 fn invalid_runs_are_skipped_and_the_rest_apply() {
     let (mut cluster, by) = cluster();
     let ids = ["/a", "/b", "/c", "/d", "/e"].map(|name| with_two_runs(&mut cluster, by, name));
-    let (epoch, merged) = (StreamEpoch(1), run(by, 2, 0, 9));
+    let epoch = StreamEpoch(1);
+    let merged = run(by, 2, 0, 9);
     let runs = vec![
         (ids[0], epoch, merged),
         (StreamId(99), epoch, merged),

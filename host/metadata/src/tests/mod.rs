@@ -272,7 +272,8 @@ impl Cluster {
     }
 
     pub(crate) fn close(&mut self, by: Session, stream: StreamId, epoch: u64, end: u64) -> Outcome {
-        let (epoch, end) = (StreamEpoch(epoch), Position(end));
+        let epoch = StreamEpoch(epoch);
+        let end = Position(end);
         self.propose(by, Command::Close { stream, epoch, end, touched_ms: 5_000 })
     }
 
@@ -294,7 +295,8 @@ impl Cluster {
     }
 
     pub(crate) fn transfer(&mut self, by: Session, stream: StreamId, epoch: u64, target: u64) -> Outcome {
-        let (epoch, target) = (StreamEpoch(epoch), NodeId(target));
+        let epoch = StreamEpoch(epoch);
+        let target = NodeId(target);
         self.propose(by, Command::Transfer { stream, epoch, target })
     }
 

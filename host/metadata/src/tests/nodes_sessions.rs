@@ -125,7 +125,8 @@ fn evict_affects_only_the_named_session() {
 #[test]
 fn disown_closes_a_replaced_sessions_streams() {
     let mut cluster = Cluster::of(2);
-    let (one, old) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let old = session(2, 100);
     let stream = cluster.opened(old, "/s");
     assert_eq!(rejected(cluster.propose(one, Command::Disown { session: old })), Rejection::NotRetired(old));
     applied(cluster.register(registration(2, 200)));
@@ -227,7 +228,8 @@ fn one_of_each(stream: StreamId) -> Vec<Command> {
 #[test]
 fn leave_drains_only_the_current_session() {
     let mut cluster = Cluster::of(2);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let stream = cluster.create(one, "/s");
     assert_eq!(placed(cluster.place(one, stream)), Answer::Owner(NodeId(1)));
     assert!(!cluster.state.gives_away(NodeId(1)));
@@ -249,8 +251,9 @@ fn leave_drains_only_the_current_session() {
 fn newly_placed_lists_previous_ownership() {
     let mut cluster = Cluster::of(2);
     let one = session(1, 100);
-    let (moved, placed, kept) =
-        (cluster.opened(one, "/m"), cluster.create(one, "/p"), cluster.create(one, "/k"));
+    let moved = cluster.opened(one, "/m");
+    let placed = cluster.create(one, "/p");
+    let kept = cluster.create(one, "/k");
     applied(cluster.transfer(one, kept, 0, 2));
     let before = cluster.state.view();
     applied(cluster.transfer(one, moved, 1, 2));

@@ -61,7 +61,8 @@ fn numbering_starts_at_one() {
 #[test]
 fn outcomes_stay_cached_until_recovery() {
     let mut cluster = Cluster::of(2);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let entry = batch(two, 1, vec![Command::CreateStream(create("/a"))]);
     let first = cluster.entry(&entry);
     applied(cluster.evict(one, two));

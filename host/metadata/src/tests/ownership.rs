@@ -5,7 +5,8 @@ use super::*;
 #[test]
 fn place_chooses_lowest_ratio_once() {
     let mut cluster = Cluster::of(3);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let streams: Vec<StreamId> = (0..3).map(|n| cluster.create(one, &format!("/{n}"))).collect();
     for (n, stream) in streams.iter().enumerate() {
         let owner = Answer::Owner(NodeId(n as u64 + 1));
@@ -92,7 +93,8 @@ fn placement_on_ineligible_node_is_void() {
 #[test]
 fn open_checks_and_increments_the_epoch() {
     let mut cluster = Cluster::of(2);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let stream = cluster.create(one, "/s");
     let wrong = Rejection::StreamEpoch { named: StreamEpoch(1), actual: StreamEpoch(0) };
     assert_eq!(rejected(cluster.open(one, stream, 1)), wrong);
@@ -109,7 +111,8 @@ fn open_checks_and_increments_the_epoch() {
 #[test]
 fn open_overrides_the_placement() {
     let mut cluster = Cluster::of(2);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let stream = cluster.create(one, "/s");
     assert_eq!(placed(cluster.place(one, stream)), Answer::Owner(NodeId(1)));
     applied(cluster.open(two, stream, 0));
@@ -120,7 +123,8 @@ fn open_overrides_the_placement() {
 #[test]
 fn close_requires_a_committed_tail() {
     let mut cluster = Cluster::of(2);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let stream = cluster.opened(one, "/s");
     let why = Rejection::NotFlushed { tail: Position(5), end: Position(0) };
     assert_eq!(rejected(cluster.close(one, stream, 1, 5)), why);

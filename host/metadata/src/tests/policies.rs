@@ -33,7 +33,8 @@ fn with_policy(choice: Choice, needs: Needs) -> (Cluster, Digest) {
 fn a_policy_is_put_activated_and_rolled_back() {
     let mut cluster = Cluster::of(1);
     let one = session(1, 100);
-    let (a, b) = (sha256(b"a"), sha256(b"b"));
+    let a = sha256(b"a");
+    let b = sha256(b"b");
     assert_eq!(rejected(cluster.propose(one, activate(a))), Rejection::NoPolicy(a));
     applied(cluster.propose(one, put("p", b"a")));
     redundant(cluster.propose(one, put("p", b"a")));
@@ -81,7 +82,8 @@ fn a_policy_in_use_is_not_removed() {
 #[test]
 fn fault_rollback_applies_once() {
     let mut cluster = Cluster::of(2);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let [a, b] = [b"a", b"b"].map(|it| sha256(it));
     for component in [b"a", b"b"] {
         applied(cluster.propose(one, put("p", component)));
@@ -150,7 +152,8 @@ fn rollbacks_walk_back_through_activations() {
 fn placement_reports_the_deciding_policy() {
     let (mut cluster, digest) = with_policy(Choice::Node(NodeId(3)), Needs::default());
     let one = session(1, 100);
-    let (stream, next) = (cluster.create(one, "/s"), cluster.create(one, "/t"));
+    let stream = cluster.create(one, "/s");
+    let next = cluster.create(one, "/t");
     assert_eq!(applied(cluster.place(one, stream)), Answer::Placed { node: NodeId(3), by: digest });
     cluster.placement = Fake::choosing(Choice::Node(NodeId(9)));
     let built_in = Answer::Placed { node: NodeId(1), by: Digest::BUILTIN };
@@ -203,7 +206,8 @@ fn place_and_delete(cluster: &mut Cluster, by: Session) {
 fn mostly_failing_policy_stays_suspended() {
     let (mut cluster, _) = with_policy(Choice::Fault, Needs::default());
     let one = session(1, 100);
-    let (mut calls, mut failures) = (0, 0);
+    let mut calls = 0;
+    let mut failures = 0;
     for number in 0..2_000 {
         let fails = number % 4 != 0;
         cluster.placement = Fake::choosing(if fails { Choice::Fault } else { Choice::Node(NodeId(3)) });
@@ -310,7 +314,8 @@ fn labels_are_passed_on_request() {
 #[test]
 fn load_is_passed_on_request() {
     let (mut cluster, _) = with_policy(Choice::Node(NodeId(2)), Needs { labels: false, load: true });
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let load = Load { appends: 7, bytes: 9, open: 1, memory: 5 };
     let place = |cluster: &mut Cluster, name: &str| {
         let stream = cluster.create(one, name);

@@ -16,7 +16,8 @@ fn trim(cluster: &Cluster, by: Session) -> u64 {
 #[test]
 fn commit_checks_owner_epoch_and_position() {
     let mut cluster = Cluster::of(2);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let stream = cluster.opened(one, "/s");
     let table = [
         (two, stream_run(stream, 1, Some(run(two, 0, 0, 5))), Rejection::NotOpen(two)),
@@ -49,7 +50,8 @@ fn commit_checks_owner_epoch_and_position() {
 fn trim_point_advances_only_when_covered() {
     let mut cluster = Cluster::of(1);
     let one = session(1, 100);
-    let (a, b) = (cluster.opened(one, "/a"), cluster.opened(one, "/b"));
+    let a = cluster.opened(one, "/a");
+    let b = cluster.opened(one, "/b");
     let gap = stream_run(b, 1, Some(run(one, 0, 3, 5)));
     let runs = vec![stream_run(a, 1, Some(run(one, 0, 0, 5))), gap];
     assert_eq!(refused(cluster.commit(one, runs, 9)).len(), 1);
@@ -69,7 +71,8 @@ fn trim_point_advances_only_when_covered() {
 fn rejected_run_rejects_the_streams_later_runs() {
     let mut cluster = Cluster::of(1);
     let one = session(1, 100);
-    let (a, b) = (cluster.opened(one, "/a"), cluster.opened(one, "/b"));
+    let a = cluster.opened(one, "/a");
+    let b = cluster.opened(one, "/b");
     let end = StreamRun { eof: true, ..stream_run(a, 1, None) };
     let runs = vec![
         stream_run(a, 1, Some(run(one, 0, 3, 5))),
@@ -101,7 +104,8 @@ fn eof_rejects_further_data() {
 #[test]
 fn checkpoints_are_replaced_and_their_objects_counted() {
     let mut cluster = Cluster::of(2);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let stream = cluster.opened(one, "/s");
     let checkpoint = |by, number| Checkpoint { object: object(by, number), offset: 5, len: 3, crc: 0 };
     let with = |checkpoint, run| StreamRun { checkpoint: Some(checkpoint), ..stream_run(stream, 1, run) };
@@ -122,7 +126,8 @@ fn checkpoints_are_replaced_and_their_objects_counted() {
 #[test]
 fn any_node_relocates_sparse_objects() {
     let mut cluster = Cluster::of(2);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let [large, small] = ["/large", "/small"].map(|name| cluster.opened(one, name));
     let checkpoint = Checkpoint { object: object(one, 0), offset: 50, len: 3, crc: 0 };
     let kept = run(one, 0, 0, 10);
@@ -146,7 +151,8 @@ fn any_node_relocates_sparse_objects() {
     assert_eq!(cluster.stream(small).runs.get(0), Some(&elsewhere));
     assert_eq!(cluster.state.unlinked().count(), 0, "the checkpoint is still there");
     let there = Checkpoint { object: object(two, 0), offset: 90, ..checkpoint };
-    let (from, to) = (Piece::Checkpoint(checkpoint), Piece::Checkpoint(there));
+    let from = Piece::Checkpoint(checkpoint);
+    let to = Piece::Checkpoint(there);
     applied(cluster.propose(two, relocate(Moved { stream: small, from, to })));
     assert_eq!(cluster.stream(small).checkpoint, Some(there));
     assert_eq!(cluster.state.unlinked().collect::<Vec<_>>(), [object(one, 0)]);
@@ -156,7 +162,8 @@ fn any_node_relocates_sparse_objects() {
 #[test]
 fn compaction_replaces_exactly_covered_runs() {
     let mut cluster = Cluster::of(2);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let stream = cluster.opened(one, "/s");
     for n in 0..40 {
         applied(cluster.commit_one(one, stream, 1, run(one, n, n * 10, n * 10 + 10)));

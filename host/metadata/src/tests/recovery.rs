@@ -14,7 +14,8 @@ fn recovery_closes_evicted_and_keeps_replaced_streams() {
     for (replaced, expected) in [(false, Ownership::Closed(NodeId(2))), (true, Ownership::Placed(NodeId(2)))]
     {
         let mut cluster = Cluster::of(2);
-        let (one, old) = (session(1, 100), session(2, 100));
+        let one = session(1, 100);
+        let old = session(2, 100);
         let stream = cluster.opened(old, "/s");
         match replaced {
             true => applied(cluster.register(registration(2, 200))),
@@ -52,8 +53,10 @@ fn recovery_requires_a_retired_session() {
 #[test]
 fn last_part_requires_all_streams_released() {
     let mut cluster = Cluster::of(2);
-    let (one, old) = (session(1, 100), session(2, 100));
-    let (a, b) = (cluster.opened(old, "/a"), cluster.opened(old, "/b"));
+    let one = session(1, 100);
+    let old = session(2, 100);
+    let a = cluster.opened(old, "/a");
+    let b = cluster.opened(old, "/b");
     applied(cluster.evict(one, old));
     let part = vec![recovered(a, 1, Some(run(one, 0, 0, 5)))];
     assert_eq!(rejected(cluster.recover(one, old, part, true)), Rejection::StillOpen(1));
@@ -69,8 +72,10 @@ fn last_part_requires_all_streams_released() {
 #[test]
 fn parts_release_streams_independently() {
     let mut cluster = Cluster::of(2);
-    let (one, old) = (session(1, 100), session(2, 100));
-    let (a, b) = (cluster.opened(old, "/a"), cluster.opened(old, "/b"));
+    let one = session(1, 100);
+    let old = session(2, 100);
+    let a = cluster.opened(old, "/a");
+    let b = cluster.opened(old, "/b");
     applied(cluster.evict(one, old));
     applied(cluster.recover(one, old, vec![recovered(a, 1, None)], false));
     assert_eq!(cluster.state.waits_for_recovery(cluster.stream(a)), None, "released before the others");
@@ -84,8 +89,10 @@ fn parts_release_streams_independently() {
 #[test]
 fn last_run_releases_the_stream() {
     let mut cluster = Cluster::of(2);
-    let (one, old) = (session(1, 100), session(2, 100));
-    let (a, b) = (cluster.opened(old, "/a"), cluster.opened(old, "/b"));
+    let one = session(1, 100);
+    let old = session(2, 100);
+    let a = cluster.opened(old, "/a");
+    let b = cluster.opened(old, "/b");
     applied(cluster.evict(one, old));
     let found = |stream, from, to| recovered(stream, 1, Some(run(one, 0, from, to)));
     let part =
@@ -98,7 +105,9 @@ fn last_run_releases_the_stream() {
 #[test]
 fn a_second_recovery_is_harmless() {
     let mut cluster = Cluster::of(3);
-    let (one, three, old) = (session(1, 100), session(3, 100), session(2, 100));
+    let one = session(1, 100);
+    let three = session(3, 100);
+    let old = session(2, 100);
     let stream = cluster.opened(old, "/s");
     applied(cluster.evict(one, old));
     applied(cluster.recover(one, old, vec![recovered(stream, 1, Some(run(one, 0, 0, 5)))], false));
@@ -117,7 +126,8 @@ fn a_second_recovery_is_harmless() {
 #[test]
 fn invalid_streams_are_skipped() {
     let mut cluster = Cluster::of(2);
-    let (one, old) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let old = session(2, 100);
     let streams: Vec<StreamId> = (0..5).map(|n| cluster.opened(old, &format!("/{n}"))).collect();
     applied(cluster.evict(one, old));
     let found = vec![
@@ -142,7 +152,8 @@ fn invalid_streams_are_skipped() {
 #[test]
 fn damaged_stream_opens_after_accepting_loss() {
     let mut cluster = Cluster::of(2);
-    let (one, old) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let old = session(2, 100);
     let stream = cluster.opened(old, "/s");
     applied(cluster.evict(one, old));
     let found = Recovered { damaged: true, ..recovered(stream, 1, Some(run(one, 0, 0, 5))) };
@@ -161,7 +172,8 @@ fn damaged_stream_opens_after_accepting_loss() {
 #[test]
 fn loss_invalidates_later_offsets_and_cursors() {
     let mut cluster = Cluster::of(2);
-    let (one, old) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let old = session(2, 100);
     let stream = cluster.opened(old, "/s");
     let subscribe = |cluster: &mut Cluster, command| match cluster.propose(one, Command::Subscribe(command)) {
         Outcome::Applied(Answer::Subscribed(answer)) => Ok(answer),
@@ -211,7 +223,8 @@ fn loss_invalidates_later_offsets_and_cursors() {
 #[test]
 fn lost_checkpoint_releases_stream_as_damaged() {
     let mut cluster = Cluster::of(2);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let stream = cluster.opened(one, "/s");
     let checkpoint = Some(Checkpoint { object: object(one, 1), offset: 9, len: 1, crc: 0 });
     let runs = vec![StreamRun { checkpoint, ..stream_run(stream, 1, Some(run(one, 0, 0, 5))) }];
@@ -233,7 +246,8 @@ fn lost_checkpoint_releases_stream_as_damaged() {
 #[test]
 fn damaged_stream_and_wal_await_an_operator() {
     let mut cluster = Cluster::of(2);
-    let (one, old) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let old = session(2, 100);
     let create = CreateStream { expiry: Expiry::Ttl(60), ..create("/s") };
     let stream = cluster.create_as(old, create);
     applied(cluster.open(old, stream, 0));
@@ -255,7 +269,8 @@ fn damaged_stream_and_wal_await_an_operator() {
 #[test]
 fn unexplained_wal_is_kept_permanently() {
     let mut cluster = Cluster::of(2);
-    let (one, old) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let old = session(2, 100);
     assert_eq!(rejected(cluster.propose(one, Command::KeepLog { session: old })), Rejection::NotRetired(old));
     applied(cluster.evict(one, old));
     applied(cluster.propose(one, Command::KeepLog { session: old }));
@@ -267,7 +282,8 @@ fn unexplained_wal_is_kept_permanently() {
 #[test]
 fn a_damaged_stream_can_be_deleted() {
     let mut cluster = Cluster::of(2);
-    let (one, old) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let old = session(2, 100);
     let stream = cluster.opened(old, "/s");
     applied(cluster.evict(one, old));
     let found = Recovered { damaged: true, ..recovered(stream, 1, None) };

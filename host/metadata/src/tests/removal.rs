@@ -21,7 +21,8 @@ fn prune(session: Session) -> Command {
 
 #[test]
 fn version_14_neither_removes_nor_prunes() {
-    let (mut cluster, one) = (Cluster::of(2), session(1, 100));
+    let mut cluster = Cluster::of(2);
+    let one = session(1, 100);
     for command in [remove(2), Command::ReadmitNode { node: NodeId(2) }, prune(one)] {
         assert_eq!(command.since(), version::V15);
         let outcome = cluster.state.apply_command(9, one, 0, &command, &cluster.placement);
@@ -32,7 +33,9 @@ fn version_14_neither_removes_nor_prunes() {
 
 #[test]
 fn removed_node_needs_readmission_and_new_epoch() {
-    let (mut cluster, one, two) = (upgraded(2), session(1, 100), session(2, 100));
+    let mut cluster = upgraded(2);
+    let one = session(1, 100);
+    let two = session(2, 100);
     let stream = cluster.opened(two, "/s");
     applied(cluster.set(one, 2, None, Some(true)));
     applied(cluster.propose(two, remove(2)));
@@ -53,7 +56,9 @@ fn removed_node_needs_readmission_and_new_epoch() {
 
 #[test]
 fn a_pruned_session_stays_fenced() {
-    let (mut cluster, one, old) = (upgraded(2), session(1, 100), session(2, 100));
+    let mut cluster = upgraded(2);
+    let one = session(1, 100);
+    let old = session(2, 100);
     applied(cluster.evict(one, old));
     applied(cluster.recover(one, old, vec![], true));
     // It is still the node's latest session.
@@ -74,8 +79,10 @@ fn a_pruned_session_stays_fenced() {
 
 #[test]
 fn a_session_is_kept_while_its_wal_is_needed() {
-    let (mut cluster, one) = (upgraded(3), session(1, 100));
-    let (damaged, unexplained) = (session(2, 100), session(3, 100));
+    let mut cluster = upgraded(3);
+    let one = session(1, 100);
+    let damaged = session(2, 100);
+    let unexplained = session(3, 100);
     let stream = cluster.opened(damaged, "/s");
     for old in [damaged, unexplained] {
         applied(cluster.register(registration(old.node.0, 200)));

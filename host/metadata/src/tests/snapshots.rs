@@ -8,7 +8,9 @@ use proptest::prelude::*;
 /// A state in which most tables are populated.
 fn full() -> Cluster {
     let mut cluster = Cluster::of(4);
-    let (one, two, three) = (session(1, 100), session(2, 100), session(3, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
+    let three = session(3, 100);
     for n in 0..20 {
         cluster.create(one, &format!("/{n}"));
     }
@@ -36,7 +38,9 @@ fn full() -> Cluster {
 /// A state produced by a fixed sequence of most kinds of commands.
 pub(super) fn changed_by_most_commands() -> Cluster {
     let mut cluster = full();
-    let (one, two, four) = (session(1, 100), session(2, 100), session(4, 200));
+    let one = session(1, 100);
+    let two = session(2, 100);
+    let four = session(4, 200);
     let long = trims::long(&mut cluster, four);
     let fork = trims::forked(&mut cluster, four, long, 40, "/near");
     trims::forked(&mut cluster, four, fork, 15, "/nested");
@@ -44,7 +48,8 @@ pub(super) fn changed_by_most_commands() -> Cluster {
     applied(trims::trim(&mut cluster, one, fork, 30));
     let replace = Command::Replace { stream: long, epoch: StreamEpoch(1), run: run(four, 50, 90, 100) };
     applied(cluster.propose(four, replace));
-    let (from, to) = (Piece::Run(run(four, 0, 0, 10)), Piece::Run(run(four, 51, 0, 10)));
+    let from = Piece::Run(run(four, 0, 0, 10));
+    let to = Piece::Run(run(four, 51, 0, 10));
     applied(cluster.propose(four, Command::Relocate { moved: vec![Moved { stream: long, from, to }] }));
     let retention = Retention { age: Some(60), bytes: None };
     applied(cluster.propose(one, Command::SetRetention { stream: long, retention }));
@@ -66,7 +71,8 @@ pub(super) fn changed_by_most_commands() -> Cluster {
     applied(cluster.propose(two, Command::Report { load: Load { open: 3, ..Load::default() } }));
     let objects = cluster.state.unlinked().take(2).collect();
     applied(cluster.propose(one, Command::Forget { objects }));
-    let (policy, index) = (sha256(&[7; 1000]), cluster.state.active_policy().index);
+    let policy = sha256(&[7; 1000]);
+    let index = cluster.state.active_policy().index;
     applied(cluster.propose(one, Command::LimitFaults { policy, faults: Some(5) }));
     applied(cluster.propose(one, Command::RollBackPolicy { policy, index, faults: 6 }));
     applied(cluster.propose(one, Command::KeepLog { session: session(4, 100) }));

@@ -17,7 +17,8 @@ fn create_without_body_only_registers() {
 #[test]
 fn only_identical_create_is_redundant() {
     let mut cluster = Cluster::of(2);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let stream = cluster.create(one, "/s");
     let again = cluster.propose(two, Command::CreateStream(CreateStream { now_ms: 77, ..create("/s") }));
     assert_eq!(redundant(again), Answer::Stream(stream));
@@ -52,7 +53,8 @@ fn create_writes_and_closes_atomically() {
 #[test]
 fn losing_create_leaves_an_unreferenced_object() {
     let mut cluster = Cluster::of(2);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let stream = cluster.create_as(one, CreateStream { body: Some(run(one, 0, 0, 10)), ..create("/s") });
     let second = CreateStream { body: Some(run(two, 0, 0, 10)), ..create("/s") };
     assert_eq!(redundant(cluster.propose(two, Command::CreateStream(second))), Answer::Stream(stream));
@@ -63,7 +65,8 @@ fn losing_create_leaves_an_unreferenced_object() {
 #[test]
 fn rejects_foreign_or_malformed_bodies() {
     let mut cluster = Cluster::of(2);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let table = [
         (run(two, 0, 0, 10), Rejection::ForeignObject(two)),
         (run(one, 0, 0, 0), Rejection::MalformedRun),
@@ -95,7 +98,8 @@ fn names_and_content_types_have_limits() {
 #[test]
 fn delete_checks_epoch_and_owner() {
     let mut cluster = Cluster::of(2);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let stream = cluster.opened(one, "/s");
     assert_eq!(rejected(cluster.delete(two, stream, 1)), Rejection::OpenElsewhere(one));
     let wrong = Rejection::StreamEpoch { named: StreamEpoch(0), actual: StreamEpoch(1) };
@@ -110,7 +114,8 @@ fn delete_checks_epoch_and_owner() {
 #[test]
 fn any_node_deletes_an_unopened_stream() {
     let mut cluster = Cluster::of(2);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let unplaced = cluster.create(one, "/unplaced");
     applied(cluster.delete(two, unplaced, 0));
     let placed = cluster.create(one, "/placed");
@@ -127,7 +132,8 @@ fn any_node_deletes_an_unopened_stream() {
 fn objects_stay_unlinked_until_forgotten() {
     let mut cluster = Cluster::of(1);
     let one = session(1, 100);
-    let (a, b) = (cluster.opened(one, "/a"), cluster.opened(one, "/b"));
+    let a = cluster.opened(one, "/a");
+    let b = cluster.opened(one, "/b");
     let shared = Run { offset: 5, ..run(one, 0, 0, 5) };
     let runs = vec![stream_run(a, 1, Some(run(one, 0, 0, 5))), stream_run(b, 1, Some(shared))];
     applied(cluster.commit(one, runs, 1));
@@ -145,7 +151,8 @@ fn objects_stay_unlinked_until_forgotten() {
 fn rejects_runs_in_unlinked_objects() {
     let mut cluster = Cluster::of(1);
     let one = session(1, 100);
-    let (a, b) = (cluster.opened(one, "/a"), cluster.opened(one, "/b"));
+    let a = cluster.opened(one, "/a");
+    let b = cluster.opened(one, "/b");
     applied(cluster.commit_one(one, a, 1, run(one, 0, 0, 5)));
     applied(cluster.delete(one, a, 1));
     let refused = vec![(b, Rejection::UnlinkedObject(object(one, 0)))];
@@ -159,7 +166,8 @@ fn fork(source: StreamId, epoch: u64, at: u64) -> Option<ForkOf> {
 #[test]
 fn fork_references_committed_source_data() {
     let mut cluster = Cluster::of(2);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let source = cluster.opened(one, "/s");
     applied(cluster.commit_one(one, source, 1, run(one, 0, 0, 10)));
     let beyond = CreateStream { fork: fork(source, 1, 11), ..create("/f") };

@@ -331,7 +331,8 @@ fn claim_ends_wake_for_deleted_streams() {
 #[test]
 fn trimmed_data_triggers_no_wake() {
     let mut cluster = Cluster::of(1);
-    let (a, b) = (cluster.opened(ONE, "/a"), cluster.opened(ONE, "/b"));
+    let a = cluster.opened(ONE, "/a");
+    let b = cluster.opened(ONE, "/b");
     let s = cluster.subscription(new("s", Some("*"), &[], hook()));
     for stream in [a, b] {
         applied(cluster.commit_one(ONE, stream, 1, run(ONE, stream.0, 0, 5)));
@@ -369,7 +370,8 @@ fn ack_ignores_deleted_and_unlinked_streams() {
 #[test]
 fn links_are_independent_of_the_pattern() {
     let mut cluster = Cluster::of(1);
-    let (a, b) = (cluster.opened(ONE, "/e/a"), cluster.opened(ONE, "/b"));
+    let a = cluster.opened(ONE, "/e/a");
+    let b = cluster.opened(ONE, "/b");
     for stream in [a, b] {
         applied(cluster.commit_one(ONE, stream, 1, run(ONE, stream.0, 0, 5)));
     }
@@ -439,7 +441,8 @@ fn texts_and_patterns_have_limits() {
 fn total_subscription_size_is_limited() {
     let cluster = Cluster::of(1);
     // Bypasses the invariant checks after each command, which are slow on a state this large.
-    let (mut state, mut index) = (cluster.state.clone(), cluster.index);
+    let mut state = cluster.state.clone();
+    let mut index = cluster.index;
     let mut subscribe = |command| {
         index += 1;
         state.apply_command(index, ONE, 0, &Command::Subscribe(command), &cluster.placement)
@@ -466,7 +469,8 @@ fn total_subscription_size_is_limited() {
 #[test]
 fn overlapping_patterns_are_limited() {
     let cluster = Cluster::of(1);
-    let (mut state, mut index) = (cluster.state.clone(), cluster.index);
+    let mut state = cluster.state.clone();
+    let mut index = cluster.index;
     let mut subscribe = |pattern: &str| {
         index += 1;
         let command =
@@ -490,7 +494,8 @@ fn overlapping_patterns_are_limited() {
 #[test]
 fn from_version_18_a_pattern_may_match_any_number_of_streams() {
     for version in [version::V17, version::V18] {
-        let (mut cluster, by) = (Cluster::at_version(version), session(1, 100));
+        let mut cluster = Cluster::at_version(version);
+        let by = session(1, 100);
         let [idle, busy, ahead] = ["/c/idle", "/c/busy", "/c/ahead"].map(|name| cluster.opened(by, name));
         for (number, stream) in (0..).zip([idle, busy, ahead]) {
             applied(cluster.commit_one(by, stream, 1, run(by, number, 0, 5)));

@@ -17,7 +17,9 @@ fn pending(source: u64, target: u64) -> Effective {
 #[test]
 fn open_stream_transfers_on_release() {
     let mut cluster = Cluster::of(3);
-    let (one, two, three) = (session(1, 100), session(2, 100), session(3, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
+    let three = session(3, 100);
     let stream = cluster.opened(one, "/s");
     applied(cluster.transfer(three, stream, 1, 2));
     redundant(cluster.transfer(one, stream, 1, 2));
@@ -105,7 +107,8 @@ fn target_eviction_cancels_but_restart_does_not() {
 #[test]
 fn recovery_completes_an_evicted_sources_transfer() {
     let mut cluster = Cluster::of(3);
-    let (one, three) = (session(1, 100), session(3, 100));
+    let one = session(1, 100);
+    let three = session(3, 100);
     let stream = cluster.opened(one, "/s");
     applied(cluster.transfer(one, stream, 1, 2));
     applied(cluster.evict(three, one));
@@ -121,7 +124,8 @@ fn recovery_completes_an_evicted_sources_transfer() {
 #[test]
 fn evicting_both_nodes_closes_the_stream() {
     let mut cluster = Cluster::of(3);
-    let (one, three) = (session(1, 100), session(3, 100));
+    let one = session(1, 100);
+    let three = session(3, 100);
     let stream = cluster.opened(one, "/s");
     applied(cluster.transfer(one, stream, 1, 2));
     applied(cluster.evict(three, one));

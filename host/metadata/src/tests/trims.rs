@@ -28,7 +28,8 @@ pub(super) fn forked(cluster: &mut Cluster, by: Session, source: StreamId, at: u
 #[test]
 fn trim_drops_whole_runs_monotonically() {
     let mut cluster = Cluster::of(2);
-    let (one, two) = (session(1, 100), session(2, 100));
+    let one = session(1, 100);
+    let two = session(2, 100);
     let id = long(&mut cluster, one);
     assert_eq!(rejected(trim(&mut cluster, one, id, 101)), Rejection::NotCommitted(Position(100)));
     // Any session may propose it, regardless of the owner.

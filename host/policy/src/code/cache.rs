@@ -103,8 +103,10 @@ mod tests {
     #[test]
     fn rejects_corrupt_and_foreign_entries() {
         let world = World::new(1);
-        let (env, folder) = (world.env("a"), Path::new("/data/code"));
-        let (component, engine) = (crate::builtin().0, Digest([1; 32]));
+        let env = world.env("a");
+        let folder = Path::new("/data/code");
+        let component = crate::builtin().0;
+        let engine = Digest([1; 32]);
         let code = compile_in_process(crate::builtin().1).unwrap_or_else(|_| panic!("compiles"));
         let cache = CompilationCache::open(&env, folder).expect("opens");
         assert!(cache.find(engine, component).is_none());

@@ -159,7 +159,8 @@ pub(crate) fn compile_in_process(component: &[u8]) -> Result<Code, CompileError>
     let code = code.map_err(|error| CompileError::Invalid(format!("{error:#}")))?;
     if code.len() > MAX_CODE_BYTES {
         // Every node keeps the code of every stored policy in memory and on disk.
-        let (size, max) = (code.len() >> 20, MAX_CODE_BYTES >> 20);
+        let size = code.len() >> 20;
+        let max = MAX_CODE_BYTES >> 20;
         return Err(CompileError::Invalid(format!("compiles to {size} MiB of code, the limit is {max}")));
     }
     Ok(Code(code.into()))
@@ -243,7 +244,8 @@ mod tests {
     #[test]
     fn a_process_compiles_each_component_once() {
         let code = |name| compile(crate::shipped::get(name).unwrap(), Budget::REPLICATED).unwrap().0;
-        let (first, other) = (code("highest-id"), code("least-ratio"));
+        let first = code("highest-id");
+        let other = code("least-ratio");
         assert!(std::sync::Arc::ptr_eq(&first, &code("highest-id")));
         assert!(first != other);
     }

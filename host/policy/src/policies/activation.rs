@@ -49,7 +49,8 @@ impl Policies {
         let (compiled, prepared) = entry.configure(&settings.config)?;
         let routing =
             Pool::new(compiled.routing.with(prepared), Limits::STANDARD, self.options.routing_instances);
-        let (settings, recent_faults) = (settings.clone(), RecentFaults::default());
+        let settings = settings.clone();
+        let recent_faults = RecentFaults::default();
         self.active.store(Some(Arc::new(Activation { entry, settings, routing, recent_faults })));
         Ok(())
     }
@@ -69,8 +70,8 @@ impl Policies {
         if !self.shadows_with(policy, config) {
             let entry = self.find(digest).ok_or(NotReady::NotArrived(digest))?;
             let (compiled, prepared) = entry.configure(config)?;
-            let (placement, routing) =
-                (compiled.placement.with(prepared.clone()), compiled.routing.with(prepared));
+            let placement = compiled.placement.with(prepared.clone());
+            let routing = compiled.routing.with(prepared);
             self.shadow.store(Some(Arc::new(Shadow::new(digest, config.clone(), here, placement, routing))));
         }
         Ok(())

@@ -65,7 +65,8 @@ fn a_configuration_in_use_is_prepared_once() {
 
 #[test]
 fn failure_messages_are_deterministic() {
-    let (one, other) = (policies(), policies());
+    let one = policies();
+    let other = policies();
     for (config, expected) in [
         ("panic /a", "cannot place /a"),
         ("spin /a", "out of fuel"),
@@ -140,7 +141,8 @@ fn simulation_retries_refused_streams() {
     let mut nodes = parse_nodes("1,2:1:kind=gpu,3:1:kind=gpu").unwrap();
     let events = vec![Event::Drain("2".into()), Event::Leave("2".into()), Event::Join(nodes.pop().unwrap())];
     for rebalance in [false, true] {
-        let (nodes, events) = (nodes.clone(), events.clone());
+        let nodes = nodes.clone();
+        let events = events.clone();
         let setup = Setup { nodes, streams: 1, names: None, tenants: 1, proposer: None, events, rebalance };
         let owners: Vec<_> =
             simulate(&trial, &setup).unwrap().steps.iter().map(|step| step.owners[0]).collect();
@@ -171,7 +173,8 @@ fn push_does_not_require_a_configuration() {
             (param i64 i32 i32 i64 i64 i32 i32 i32 i32 i32 i32 i64 i64 i32 i32) (result i32) unreachable))"#;
     let wit = include_str!("../../../../wit/0.3.0/policy.wit");
     let component = headwater_guest_build::hostile::component(wit, module).unwrap();
-    let (policies, digest) = (policies(), digest_of(&component));
+    let policies = policies();
+    let digest = digest_of(&component);
     let pushed = policies.check_pushed(&component, 1, &|| true).unwrap();
     assert_eq!(pushed.missing_config.as_deref(), Some("zone"));
     policies.prepare(digest, component.into()).unwrap();

@@ -48,7 +48,8 @@ fn a_stream_joins_its_group_unless_the_policy_refuses() {
 
 #[test]
 fn invalid_groups_are_logged_faults() {
-    let (policies, policy) = (Policies::new(Options::default()).unwrap(), digest_of(PROBE));
+    let policies = Policies::new(Options::default()).unwrap();
+    let policy = digest_of(PROBE);
     policies.arrive(policy, PROBE.into());
     let group =
         |config| policies.group(&GroupRequest { policy, config: &Config::new(config), name: "/rooms/ab/1" });

@@ -259,7 +259,8 @@ fn first_use(
     subject: &Subject,
     candidates: &[Candidate],
 ) -> Choice {
-    let (config, trigger) = (&Config::default(), Trigger::FirstUse);
+    let config = &Config::default();
+    let trigger = Trigger::FirstUse;
     match placement.decide(&PlaceRequest {
         policy,
         config,

@@ -57,7 +57,8 @@ impl Policies {
 
     /// The headers that the active and the shadow policy read.
     fn headers_in_use(&self) -> Vec<String> {
-        let (active, shadow) = (self.active.load(), self.shadow.load());
+        let active = self.active.load();
+        let shadow = self.shadow.load();
         let pools = active.iter().map(|it| &it.routing).chain(shadow.iter().map(|it| &it.routing));
         pools.flat_map(|pool| pool.program().headers()).cloned().collect()
     }
@@ -95,7 +96,8 @@ impl Policies {
             return RouteOutcome { action: native(), policy: None, fallback: None, used_request: false };
         };
         count(&self.counters.routes);
-        let (pool, digest) = (&active.routing, active.entry.digest);
+        let pool = &active.routing;
+        let digest = active.entry.digest;
         let used_request = pool.program().needs_request();
         let masked = input.request.filter(|_| used_request).map(|it| Masked(it, pool.program().fields()));
         let input = RouteRequest { request: masked.as_ref().map(|it| it as &dyn RequestSource), ..input };
@@ -138,11 +140,13 @@ impl Policies {
         active.entry.fault(fault.cause);
         let times = self.counters.route_fell_back(fault.cause);
         if should_log(times) {
-            let (policy, cause) = (active.entry.digest, fault.cause.as_str());
+            let policy = active.entry.digest;
+            let cause = fault.cause.as_str();
             tracing::warn!(%policy, cause, times, "policy routing failed");
         }
         // The log entry copies the configuration, which is too costly for every request.
-        let (program, now) = (active.routing.program(), self.options.clock.monotonic());
+        let program = active.routing.program();
+        let now = self.options.clock.monotonic();
         let depends_on_input = matches!(fault.cause, Cause::Trap | Cause::Fuel | Cause::Nonsense);
         if !depends_on_input || !active.recent_faults.record(input, program, fault, now) {
             return;

@@ -70,7 +70,8 @@ impl Pool {
         input: RouteRequest<'_>,
         call: impl FnOnce() -> Result<Action, Fault>,
     ) -> Result<Action, Fault> {
-        let (mut key, faults) = (Key::EMPTY, self.faults.load(Relaxed));
+        let mut key = Key::EMPTY;
+        let faults = self.faults.load(Relaxed);
         let key = key.encode(input, self.program.headers()).filter(|_| faults < SUSPEND_AFTER_FAULTS);
         let Some(key) = key else { return call() };
         let cache = self.cache.get_or_init(Cache::new);

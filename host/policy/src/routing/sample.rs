@@ -79,7 +79,8 @@ impl RequestSample {
         request: &dyn RequestSource,
         headers: impl FnOnce() -> Vec<String>,
     ) {
-        let (path, client) = (request.path(), request.client());
+        let path = request.path();
+        let client = request.client();
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((path, operation as u8, client));
         let slot = &self.0[hash as usize % SLOTS];
         if now.as_secs() < slot.keep_until.load(Relaxed) {

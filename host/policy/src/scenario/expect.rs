@@ -154,8 +154,8 @@ fn by_count(counts: &BTreeMap<String, u64>, taken: &Taken, within: u64) -> Vec<L
     let lines = wanted.into_iter().map(|(who, expected)| {
         let found = taken.get(&who).copied().unwrap_or_default();
         let tolerance = if within > 0 { format!(" (within {within})") } else { String::new() };
-        let (expected_line, found_line) =
-            (format!("{}: {expected}{tolerance}", name(who)), format!("{}: {found}", name(who)));
+        let expected_line = format!("{}: {expected}{tolerance}", name(who));
+        let found_line = format!("{}: {found}", name(who));
         Line::new(found.abs_diff(expected) <= within, expected_line, found_line)
     });
     lines.collect()

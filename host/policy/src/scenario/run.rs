@@ -146,7 +146,9 @@ pub(super) fn describe_case(case: &PlaceCase, nodes: &[Node]) -> String {
 fn place(policy: &Trial, case: &PlaceCase, nodes: &[Node]) -> Result<Outcome, ResourceError> {
     let mut taken: BTreeMap<u64, Taken> = BTreeMap::new();
     let mut fallbacks: BTreeMap<Cause, u64> = BTreeMap::new();
-    let (mut failure, mut refusal, mut wrong_reason) = (None, None, None);
+    let mut failure = None;
+    let mut refusal = None;
+    let mut wrong_reason = None;
     for PlacedStream { name, tenant, decided } in place_streams(policy, case, nodes, &[])? {
         let detail = || format!("{name}: {}", decided.reason);
         let owner = match decided.node {

@@ -290,7 +290,8 @@ fn an_exported_context_parses_to_the_same_input() {
         group: Some(Group { streams: 4, home: Some(NodeId(9)), traffic: traffic(8), ..group.clone() }),
         nodes: vec![NodeContext { groups: 5, load: Some(rates), ..node(1) }, node(2)],
     };
-    let (proposer, proposer_labels) = (NodeId(1), BTreeMap::new());
+    let proposer = NodeId(1);
+    let proposer_labels = BTreeMap::new();
     let exported = export_placement(&PlaceRequest {
         policy: crate::builtin().0,
         config: &Config::default(),

@@ -128,7 +128,9 @@ pub fn simulate_while(
     setup: &Setup,
     time: &dyn Fn() -> bool,
 ) -> Result<Simulated, SimulateError> {
-    let (nodes, streams, fallbacks) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let nodes = Vec::new();
+    let streams = Vec::new();
+    let fallbacks = BTreeMap::new();
     let mut world = World { policy, time, nodes, streams, groups: Groups::default(), fallbacks };
     for named in &setup.nodes {
         world.join(named.clone())?;

@@ -142,7 +142,8 @@ pub fn route_case(
         4 => (Operation::Inspect, sdk::Operation::Inspect),
         _ => (Operation::Delete, sdk::Operation::Delete),
     };
-    let (a, b) = (numbers.count(), numbers.count());
+    let a = numbers.count();
+    let b = numbers.count();
     let ownership = match numbers.below(6) {
         0 => (Ownership::Unregistered, sdk::Ownership::Unregistered),
         1 => (Ownership::Unplaced, sdk::Ownership::Unplaced),

@@ -26,8 +26,10 @@ impl RecentSource {
     /// Waits until a caller needs entries, and returns them with the index that they follow. That index is
     /// restorable. Returns `None` once the session has ended, so its retirement follows all that it has logged.
     pub async fn next(&self) -> Option<(u64, CommittedEntries)> {
-        let (core, progress) = (&self.source.0, &self.source.0.archive);
-        let (mut wanted, mut restorable) = (progress.wanted.subscribe(), progress.restorable.subscribe());
+        let core = &self.source.0;
+        let progress = &self.source.0.archive;
+        let mut wanted = progress.wanted.subscribe();
+        let mut restorable = progress.restorable.subscribe();
         loop {
             let after = *restorable.borrow();
             let target = *wanted.wait_for(|wanted| *wanted > after).await.ok()?;

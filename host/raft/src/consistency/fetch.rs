@@ -112,7 +112,8 @@ impl StateClient {
         members: &Members,
         min_index: u64,
     ) -> Result<StateWithEngine, FetchError> {
-        let (file, snapshots) = (self.download(snapshots, member, min_index).await?, snapshots.clone());
+        let file = self.download(snapshots, member, min_index).await?;
+        let snapshots = snapshots.clone();
         let load = move || {
             let file = SnapshotFile::open(file).map_err(String::from)?;
             snapshots.load(&file).map_err(|why| match why {
@@ -121,7 +122,8 @@ impl StateClient {
             })
         };
         let loaded = self.env.blocking(load).await?;
-        let (index, digests) = (loaded.state.index(), loaded.state.digests());
+        let index = loaded.state.index();
+        let digests = loaded.state.digests();
         if index < min_index {
             return Err(format!("snapshot ends at index {index}, before the requested index").into());
         }
@@ -140,7 +142,8 @@ impl StateClient {
         member: u64,
         min_index: u64,
     ) -> Result<Arc<dyn DiskFile>, FetchError> {
-        let (disk, path) = (self.env.disk.clone(), snapshots.temporary_path());
+        let disk = self.env.disk.clone();
+        let path = snapshots.temporary_path();
         let create = move || disk.open(&path, true).and_then(|file| disk.remove(&path).map(|()| file));
         let file: Arc<dyn DiskFile> =
             self.env.blocking(create).await.map_err(|error| FetchError::Local(error.to_string()))?.into();
@@ -157,7 +160,9 @@ impl StateClient {
             let response = call.await.map_err(|error| error.to_string())?;
             let chunk =
                 wire::read_message::<Result<SnapshotChunk, String>>(&response).map_err(String::from)??;
-            let (target, offset, data) = (file.clone(), request.offset, chunk.data.clone());
+            let target = file.clone();
+            let offset = request.offset;
+            let data = chunk.data.clone();
             self.env
                 .blocking(move || target.write_at(offset, &data))
                 .await
@@ -193,7 +198,8 @@ pub(crate) async fn serve_chunk(
             .ok_or("timed out waiting for a snapshot")?,
     };
     let file = snapshot.file(&core.env).await.map_err(|error| error.to_string())?;
-    let (len, read) = (file.len, move || file.read(request.offset, CHUNK_BYTES));
+    let len = file.len;
+    let read = move || file.read(request.offset, CHUNK_BYTES);
     let data = core.env.blocking(read).await.map_err(|error| error.to_string())?;
     if request.offset + data.len() as u64 >= len {
         core.served.0.lock().take();

@@ -155,7 +155,8 @@ mod tests {
 
     #[test]
     fn disagreeing_voter_and_learner_have_no_majority() {
-        let (voters, other) = (BTreeSet::from([1]), Digest([2; 32]));
+        let voters = BTreeSet::from([1]);
+        let other = Digest([2; 32]);
         let reports = BTreeMap::from([(1, Report::Digest(OWN)), (2, Report::Digest(other))]);
         assert_eq!(tally(OWN, &reports, &voters), Verdict::Unsettled);
         assert_eq!(tally(other, &reports, &voters), Verdict::Unsettled);

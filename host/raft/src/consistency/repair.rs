@@ -49,7 +49,8 @@ async fn try_repair(core: &Arc<Core>) -> Result<(), String> {
         core.raft.trigger().snapshot().await.map_err(|error| error.to_string())?;
         core.env.clock.sleep(RETRY_DELAY / 10).await;
     }
-    let (env, paths) = (core.env.clone(), core.paths.clone());
+    let env = core.env.clone();
+    let paths = core.paths.clone();
     core.env.blocking(move || DivergenceMarker::clear(&env, &paths)).await.map_err(|error| error.to_string())
 }
 

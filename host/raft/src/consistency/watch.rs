@@ -80,13 +80,15 @@ async fn compare_with_voters(core: &Core) -> Option<Comparison> {
     {
         return None;
     }
-    let (members, (index, own)) = (core.members(), core.published.recent.newest()?);
+    let members = core.members();
+    let (index, own) = core.published.recent.newest()?;
     if members.voters.len() == members.all.len() {
         return None;
     }
     let mut silent =
         BTreeSet::from_iter(members.others(core.me.member).filter(|it| members.voters.contains(it)));
-    let (voters, request) = (silent.len(), DigestRequest::new(index, Some(own)));
+    let voters = silent.len();
+    let request = DigestRequest::new(index, Some(own));
     for (voter, response) in core.peers.digests_of(Vec::from_iter(silent.clone()), request).await {
         match response {
             DigestResponse::Digests(digests) if digests == own => silent.remove(&voter),
@@ -112,7 +114,8 @@ pub(super) async fn compare(core: &Arc<Core>) -> Comparison {
     let members = core.members();
     let responses = core.peers.collect_digests(&members, DigestRequest::new(index, Some(own))).await;
     count(&core.counters.state_comparisons);
-    let (me, now) = (core.me.member, core.env.clock.monotonic());
+    let me = core.me.member;
+    let now = core.env.clock.monotonic();
     let (fencing, placement, differs, unresponsive, kept) = {
         let mut known = core.consistency.known.lock();
         let before = differing(&known);
@@ -178,7 +181,8 @@ fn differing(known: &super::PeerStates) -> BTreeSet<u64> {
 /// next start repair it.
 pub(super) async fn stop_diverged(core: &Arc<Core>, index: u64, sources: BTreeSet<u64>) {
     let marker = DivergenceMarker { index, sources };
-    let (env, paths) = (core.env.clone(), core.paths.clone());
+    let env = core.env.clone();
+    let paths = core.paths.clone();
     if let Err(error) = core.env.blocking(move || marker.save(&env, &paths)).await {
         tracing::error!(%error, "failed to write the divergence marker; the next start will detect it again");
     }

@@ -30,14 +30,16 @@ impl Election {
             return;
         }
         let vote = core.vote();
-        let (term, leader) = (vote.leader_id.term, vote.leader_id.node_id);
+        let term = vote.leader_id.term;
+        let leader = vote.leader_id.node_id;
         if !vote.committed || term <= self.challenged || !is_successor(core, leader) {
             return;
         }
         self.challenged = term;
         tracing::warn!(term, "a majority of voters cannot reach the leader; starting an election");
         // Voters accept such an election although they have just heard from the leader. It follows all other rules.
-        let (request, core) = (TransferLeaderRequest::new(vote, core.me.member, None), core.clone());
+        let request = TransferLeaderRequest::new(vote, core.me.member, None);
+        let core = core.clone();
         tokio::spawn(async move {
             let result = core.raft.handle_transfer_leader(request).await;
             tracing::debug!(?result, "requested an election");
@@ -47,7 +49,9 @@ impl Election {
 
 /// Whether a majority of voters cannot reach `leader`, and this member has the longest log among them.
 fn is_successor(core: &Core, leader: u64) -> bool {
-    let (voters, me, candidacy) = (core.members().voters, core.me.member, candidacy(core));
+    let voters = core.members().voters;
+    let me = core.me.member;
+    let candidacy = candidacy(core);
     let state = core.health.state.lock();
     let member = |session| state.links[&session].peer.member;
     let Some((lost, outage)) = state.outages().find(|(session, _)| member(*session) == leader) else {

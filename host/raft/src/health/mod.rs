@@ -153,9 +153,11 @@ pub(crate) fn is_enabled(core: &Core) -> bool {
 
 /// This node's current report.
 pub(crate) fn report(core: &Core) -> Report {
-    let (is_leader, candidacy, applied) =
-        (core.is_leader(), election::candidacy(core), core.published.applied());
-    let (view, is_disk_stalled) = (core.published.view(), disk::is_stalled(core));
+    let is_leader = core.is_leader();
+    let candidacy = election::candidacy(core);
+    let applied = core.published.applied();
+    let view = core.published.view();
+    let is_disk_stalled = disk::is_stalled(core);
     let mut state = core.health.state.lock();
     state.reports_sent += 1;
     Report {

@@ -29,9 +29,12 @@ const BUSY_PERIOD: Duration = Duration::from_secs(1);
 
 /// Runs until shutdown.
 pub(crate) async fn run(core: Arc<Core>, proposer: Proposer) {
-    let (mut stop, mut closures) = (core.stop.subscribe(), core.transport.closures());
-    let (mut election, mut response) = (Election::default(), Response::new(proposer.clone()));
-    let (mut probes, mut announced) = (FuturesUnordered::new(), Vec::new());
+    let mut stop = core.stop.subscribe();
+    let mut closures = core.transport.closures();
+    let mut election = Election::default();
+    let mut response = Response::new(proposer.clone());
+    let mut probes = FuturesUnordered::new();
+    let mut announced = Vec::new();
     let mut disk = DiskWatch::default();
     let mut tick = core.env.clock.sleep(TICK);
     loop {
@@ -63,7 +66,9 @@ pub(crate) async fn run(core: Arc<Core>, proposer: Proposer) {
 
 /// Returns the probes that are due. `announced` holds the outages that the voters have been sent.
 fn update_links(core: &Core, me: Option<Session>, announced: &mut Vec<(Session, bool)>) -> Vec<Probe> {
-    let (view, leader, voters) = (core.published.view(), core.leader(), core.members().voters);
+    let view = core.published.view();
+    let leader = core.leader();
+    let voters = core.members().voters;
     let state = &mut *core.health.state.lock();
     state.session = me;
     state.sever_lost_peers(core, &view, leader);
@@ -147,7 +152,8 @@ struct Probe {
 
 impl Probe {
     async fn send(self, core: &Core) {
-        let (message, sent) = (core.client.message(&super::report(core)), core.env.clock.monotonic());
+        let message = core.client.message(&super::report(core));
+        let sent = core.env.clock.monotonic();
         let response =
             core.client.request(self.member, Lane::Control, PROBE_PATH, message, self.timeout).await;
         let report =

@@ -84,11 +84,13 @@ impl Response {
 
 /// Returns `None` while the leader has no session.
 fn gather(core: &Core, crashes: &Crashes) -> Option<Facts> {
-    let (view, own) = (core.published.view(), super::report(core));
+    let view = core.published.view();
+    let own = super::report(core);
     let leader = own.session.filter(|session| view.session_of(session.node) == Some(*session))?;
     let state = core.health.state.lock();
     let nodes = view.sessions().map(|live| {
-        let (session, link) = (live.session, state.links.get(&live.session));
+        let session = live.session;
+        let link = state.links.get(&live.session);
         let report =
             if session == leader { Some(&own) } else { link.and_then(|link| link.report(state.now)) };
         let facts = NodeFacts {

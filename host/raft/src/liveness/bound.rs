@@ -51,8 +51,10 @@ impl Demand {
 impl Lease {
     /// Declares a bound for each session of this process, and adapts it to the round trip.
     pub(crate) async fn bound_loop(self, proposer: Proposer) {
-        let (mut sessions, mut stop) = (proposer.session(), self.core.stop.subscribe());
-        let (mut bound, mut declared) = (SHORTEST, None);
+        let mut sessions = proposer.session();
+        let mut stop = self.core.stop.subscribe();
+        let mut bound = SHORTEST;
+        let mut declared = None;
         loop {
             let session = *sessions.borrow_and_update();
             bound = self.demand.lock().next_bound(bound);
@@ -85,7 +87,9 @@ mod tests {
 
     #[test]
     fn the_bound_follows_the_round_trip() {
-        let (ms, mut demand, mut bound) = (Duration::from_millis, Demand::default(), SHORTEST);
+        let ms = Duration::from_millis;
+        let mut demand = Demand::default();
+        let mut bound = SHORTEST;
         for (round_trip, heartbeats, expected) in
             [(1, 30, 500), (900, 3, 500), (150, 30, 1_000), (900, 30, 2_000), (1, 30, 500)]
         {

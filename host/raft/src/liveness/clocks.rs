@@ -41,17 +41,20 @@ impl Clocks {
     /// A session's skew, once a majority of `nodes` has reported. Assumes that at most half of the clocks are
     /// wrong.
     pub(crate) fn ahead(&self, session: Session, nodes: usize) -> Option<ClockSkew> {
-        let (samples, wrong) = (self.0.len(), nodes / 2);
+        let samples = self.0.len();
+        let wrong = nodes / 2;
         let own = *self.0.get(&session).filter(|_| samples > wrong)?;
         let mut all: Vec<i64> = self.0.values().copied().collect();
         all.sort_unstable();
         // Any `wrong + 1` samples from either end include a correct one. With all samples this is the median.
-        let (earliest, latest) = (all.get(samples - 1 - wrong)?, all.get(wrong)?);
+        let earliest = all.get(samples - 1 - wrong)?;
+        let latest = all.get(wrong)?;
         let ahead_of = |time: &i64| {
             let ahead = own.saturating_sub(*time);
             if ahead.unsigned_abs() <= SKEW_TOLERANCE_MS { 0 } else { ahead }
         };
-        let (of_earliest_ms, of_latest_ms) = (ahead_of(earliest), ahead_of(latest));
+        let of_earliest_ms = ahead_of(earliest);
+        let of_latest_ms = ahead_of(latest);
         Some(ClockSkew { of_earliest_ms, of_latest_ms, samples })
     }
 }

@@ -136,9 +136,11 @@ impl Lease {
         let mut sessions = proposer.session();
         let interval = heartbeat_interval(self.core.settings.evict_after);
         let mut stop = self.core.stop.subscribe();
-        let (mut quorum, mut warned) = (self.core.env.clock.monotonic(), false);
+        let mut quorum = self.core.env.clock.monotonic();
+        let mut warned = false;
         loop {
-            let (session, leader) = (*sessions.borrow_and_update(), self.core.leader());
+            let session = *sessions.borrow_and_update();
+            let leader = self.core.leader();
             if let Some(session) = session
                 && let Some(by) = self.send_heartbeat(session, interval).await
             {
@@ -178,7 +180,8 @@ impl Lease {
         heartbeat: HeartbeatRequest,
         timeout: Duration,
     ) -> Result<Renewal, String> {
-        let (core, has_report) = (&*self.core, health::is_enabled(&self.core));
+        let core = &*self.core;
+        let has_report = health::is_enabled(&self.core);
         let (path, message) = match has_report {
             true => (RENEW_PATH, core.client.message(&(heartbeat, health::report(core)))),
             false => ("/heartbeat", core.client.message(&heartbeat)),
@@ -199,7 +202,8 @@ impl Lease {
     /// replication, so this is its only way to find out.
     async fn send_heartbeat(&self, session: Session, interval: Duration) -> Option<RetiredBy> {
         let sent = Moment::now(&self.core.env);
-        let (leader, heartbeat) = (self.core.leader()?, self.heartbeat(session));
+        let leader = self.core.leader()?;
+        let heartbeat = self.heartbeat(session);
         let Renewal { response, confirmation_age, report } = if leader == self.core.me.member {
             self.core.liveness.handle_heartbeat(&self.core, &heartbeat)
         } else {

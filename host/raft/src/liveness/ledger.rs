@@ -204,7 +204,8 @@ mod tests {
     #[test]
     fn occasionally_late_leader_evicts_or_steps_down() {
         for every in 2..=20 {
-            let (mut ledger, mut starved) = (Ledger::default(), false);
+            let mut ledger = Ledger::default();
+            let mut starved = false;
             let mut needed = None;
             for tick in 1..=100 {
                 ledger.record(session(1));

@@ -86,8 +86,8 @@ fn claim(db: &Database, member: u64) -> Result<(), String> {
     {
         transaction.open_table(LOG).map_err(|e| text(&e))?;
         let mut meta = transaction.open_table(META).map_err(|e| text(&e))?;
-        let (owner, version) =
-            (format::encode(OWNER.as_bytes(), &member), format::encode(VERSION.as_bytes(), &V14));
+        let owner = format::encode(OWNER.as_bytes(), &member);
+        let version = format::encode(VERSION.as_bytes(), &V14);
         meta.insert(OWNER, owner.as_slice()).map_err(|e| text(&e))?;
         meta.insert(VERSION, version.as_slice()).map_err(|e| text(&e))?;
     }

@@ -109,7 +109,8 @@ impl LatencyMonitor {
         count(&shared.counters.log_batches_slow);
         self.slowest = self.slowest.max(took);
         if self.last_warning.is_none_or(|last| now.saturating_sub(last) >= WARN_INTERVAL) {
-            let (slowest_ms, slow) = (self.slowest.as_millis(), shared.counters.snapshot().log_batches_slow);
+            let slowest_ms = self.slowest.as_millis();
+            let slow = shared.counters.snapshot().log_batches_slow;
             tracing::warn!(
                 slowest_ms,
                 slow,

@@ -216,7 +216,8 @@ pub(crate) fn list(core: &Core) -> (Vec<Member>, Vec<Member>) {
 
 /// The nodes that are Raft members, have a session, or have a WAL to recover. All others have departed.
 pub(crate) fn present_nodes(core: &Core) -> BTreeSet<NodeId> {
-    let (view, (voters, learners)) = (core.published.view(), list(core));
+    let view = core.published.view();
+    let (voters, learners) = list(core);
     let members = voters.into_iter().chain(learners).map(|member| member.node);
     let sessions = view.sessions().map(|live| live.session).chain(view.unrecovered().map(|it| it.session));
     members.chain(sessions.map(|session| session.node)).chain([core.me.node]).collect()

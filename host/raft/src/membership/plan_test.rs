@@ -229,8 +229,8 @@ fn voters_spread_over_zones() {
 #[test]
 fn a_long_eviction_timeout_does_not_delay_a_swap_or_hide_a_lost_quorum() {
     let step = |second_silent: u64| {
-        let (second, third) =
-            (unresponsive(member(2, true), second_silent), unresponsive(member(3, true), 10));
+        let second = unresponsive(member(2, true), second_silent);
+        let third = unresponsive(member(3, true), 10);
         let members = [(1, member(1, true)), (2, second), (3, third), (4, member(4, false))];
         plan(&members.into(), 1, 3, Duration::from_secs(600))
     };

@@ -84,7 +84,8 @@ pub(crate) async fn announce_stop(core: &Core, session: Option<Session>) {
 }
 
 async fn notify(core: &Core, member: u64, notice: &StopNotice) -> Result<(), PeerError> {
-    let (message, timeout) = (core.client.message(notice), core.settings.raft_heartbeat * NOTICE_INTERVALS);
+    let message = core.client.message(notice);
+    let timeout = core.settings.raft_heartbeat * NOTICE_INTERVALS;
     core.client.request(member, Lane::Control, STOPPING_PATH, message, timeout).await.map(drop)
 }
 
@@ -130,7 +131,8 @@ pub(crate) async fn transfer_leadership(core: &Core) -> bool {
 /// still needs the old voters.
 fn is_needed(core: &Core) -> bool {
     let view = core.published.view();
-    let (me, members) = (core.me.member, member_states(core, &view));
+    let me = core.me.member;
+    let members = member_states(core, &view);
     let voting = count_voters(&members, |_| true);
     let is_alive = |state: &MemberState| {
         state.unresponsive.is_none_or(|unresponsive| unresponsive < core.settings.evict_after)

@@ -58,12 +58,14 @@ impl LostVoters {
 impl Metadata {
     /// The change of voters that this member waits for, if any.
     pub fn pending_vote(&self) -> Option<PendingVote> {
-        let (me, config) = (self.core.me, self.core.metrics().membership_config);
+        let me = self.core.me;
+        let config = self.core.metrics().membership_config;
         let membership = config.membership();
         let is_predecessor =
             |id: u64| id != me.member && membership.get_node(&id).is_some_and(|info| info.node == me.node);
         let votes_in = |voters: Option<&BTreeSet<u64>>| voters.is_some_and(|ids| ids.contains(&me.member));
-        let (old, new) = (membership.get_joint_config().first(), membership.get_joint_config().last());
+        let old = membership.get_joint_config().first();
+        let new = membership.get_joint_config().last();
         if membership.voter_ids().any(is_predecessor) || (votes_in(new) && !votes_in(old)) {
             return Some(PendingVote::Handover);
         }
@@ -79,7 +81,8 @@ impl Metadata {
 
     /// Finds the voters that have been superseded by another data directory and do not respond.
     pub async fn lost_voters(&self) -> LostVoters {
-        let (core, config) = (&self.core, self.core.metrics().membership_config);
+        let core = &self.core;
+        let config = self.core.metrics().membership_config;
         let (voters, _) = list(core);
         let superseded = voters.into_iter().filter(|voter| {
             core.transport.book().of_node(voter.node).is_some_and(|peer| peer.member != voter.member)
@@ -92,7 +95,8 @@ impl Metadata {
 
 /// Whether some voter is stopping, or seems to be dead. This process has contacted each registered one at startup.
 fn has_absent_voter(core: &Core) -> bool {
-    let (view, (voters, _)) = (core.published.view(), list(core));
+    let view = core.published.view();
+    let (voters, _) = list(core);
     let is_present = |voter: &Member| {
         view.session_of(voter.node).is_some_and(|session| core.health.unreachable_for(session).is_none())
             && !is_leaving(&view, voter.node)
@@ -103,7 +107,8 @@ fn has_absent_voter(core: &Core) -> bool {
 
 /// Whether the voters would be spread better over the zones with this learner among them.
 fn would_improve_spread(core: &Core) -> bool {
-    let (view, (voters, _)) = (core.published.view(), list(core));
+    let view = core.published.view();
+    let (voters, _) = list(core);
     let zone = |node| view.node(node).map_or("", Node::zone);
     let voters_beside = |node| voters.iter().filter(|voter| zone(voter.node) == zone(node)).count();
     let own = voters_beside(core.me.node);

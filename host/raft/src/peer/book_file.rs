@@ -40,7 +40,8 @@ impl BookFile {
             Vec::new()
         });
         transport.book().load(peers);
-        let (saving, changed) = (tokio::sync::Mutex::new(()), watch::Sender::new(0));
+        let saving = tokio::sync::Mutex::new(());
+        let changed = watch::Sender::new(0);
         Ok(BookFile { path, env: env.clone(), transport, saving, changed })
     }
 
@@ -65,7 +66,8 @@ impl BookFile {
     async fn save(&self) {
         let _one_at_a_time = self.saving.lock().await;
         let bytes = wire::encode_file(MAGIC, &self.transport.book().all());
-        let (env, path) = (self.env.clone(), self.path.clone());
+        let env = self.env.clone();
+        let path = self.path.clone();
         let work = move || check_disk_full().and_then(|()| env.disk.write_atomic(&path, &bytes));
         if let Err(error) = self.env.blocking(work).await {
             tracing::warn!(%error, path = %self.path.display(), "failed to write the address book");

@@ -82,7 +82,8 @@ pub(crate) async fn handle_hello(core: &Arc<Core>, hello: HelloRequest) -> Resul
         }
         return Err("member id is already in use".to_owned());
     }
-    let (member, node) = (hello.me.member, hello.me.node);
+    let member = hello.me.member;
+    let node = hello.me.node;
     if core.settings.single_node && node != core.me.node {
         return Err(format!(
             "node {} runs with --auto-restore, which allows no other node. Give it a volume, start it once with that \
@@ -234,7 +235,8 @@ pub(crate) async fn round(core: &Arc<Core>, already: &BTreeSet<String>, leaderle
 pub(crate) async fn announce_loop(core: Arc<Core>) {
     let mut notified = BTreeSet::new();
     let mut changes = core.book_file.changes();
-    let (mut backoff, mut leaderless) = (Backoff::new(FIRST_RETRY_DELAY, MAX_RETRY_DELAY), 0);
+    let mut backoff = Backoff::new(FIRST_RETRY_DELAY, MAX_RETRY_DELAY);
+    let mut leaderless = 0;
     loop {
         let lost = !core.has_leader();
         leaderless = if lost { leaderless + 1 } else { 0 };

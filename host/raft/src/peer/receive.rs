@@ -98,7 +98,9 @@ impl Receiver {
                 return Err("chunk extends past the end of the snapshot".to_owned());
             }
             count(&self.peers.counters.snapshot_chunks_received);
-            let (file, offset, data) = (receiving.file.clone(), chunk.offset, chunk.data.clone());
+            let file = receiving.file.clone();
+            let offset = chunk.offset;
+            let data = chunk.data.clone();
             let write = move || check_disk_full().and_then(|()| file.write_at(offset, &data));
             if let Err(error) = self.peers.env.blocking(write).await {
                 space::stop_if_full(&self.fatal, &error, chunk.len);
@@ -123,7 +125,8 @@ impl Receiver {
     }
 
     async fn begin(&self, chunk: &InstallChunkRequest) -> Result<Receiving, String> {
-        let (env, path) = (self.peers.env.clone(), self.path.clone());
+        let env = self.peers.env.clone();
+        let path = self.path.clone();
         let open = move || {
             env.disk.remove(&path)?;
             env.disk.open(&path, true)

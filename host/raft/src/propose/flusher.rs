@@ -146,8 +146,10 @@ fn session_error(sessions: &Sessions, session: Session) -> Option<ProposeError> 
 
 /// Batches queued commands into one entry, within its limits.
 fn pack(core: &Core, first: QueuedCommand, queue: &mut mpsc::Receiver<QueuedCommand>) -> Packed {
-    let (session, mut bytes) = (first.session, FRAME_BYTES);
-    let (mut packed, mut placements) = (Packed::default(), 0);
+    let session = first.session;
+    let mut bytes = FRAME_BYTES;
+    let mut packed = Packed::default();
+    let mut placements = 0;
     let mut next = Some(first);
     while let Some(waiting) = next.take().or_else(|| queue.try_recv().ok()) {
         placements += usize::from(waiting.command.calls_policy());
@@ -175,7 +177,8 @@ async fn commit_entry(
     batch: Batch,
     requests: &[String],
 ) -> EntryResult {
-    let (session, number) = (batch.session, batch.number);
+    let session = batch.session;
+    let number = batch.number;
     let entry = Arc::new(Entry::Batch(batch));
     let mut backoff = retry_backoff();
     let mut first = true;

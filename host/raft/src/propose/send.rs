@@ -108,7 +108,8 @@ pub(crate) type ForwardedEntry = (Entry, Vec<String>);
 /// Proposes an entry forwarded by a follower.
 pub(crate) async fn on_leader(core: &Arc<Core>, (entry, requests): ForwardedEntry, need: Need) -> Attempt {
     if let Entry::Batch(batch) = &entry {
-        let (session, number) = (batch.session, batch.number);
+        let session = batch.session;
+        let number = batch.number;
         tracing::debug!(%session, number, requests = %Ids(&requests), "received forwarded proposal");
     }
     if !core.is_leader() {

@@ -47,7 +47,8 @@ impl SnapshotFile {
         meta: SnapshotMeta,
         body: &[u8],
     ) -> io::Result<SnapshotFile> {
-        let (header, mut len) = (encode_header(&meta, body.len() as u64, crc_fast::crc32_iscsi(body)), 0);
+        let header = encode_header(&meta, body.len() as u64, crc_fast::crc32_iscsi(body));
+        let mut len = 0;
         check_disk_full()?;
         for piece in [&header[..]].into_iter().chain(body.chunks(CHUNK_BYTES)) {
             file.write_at(len, piece)?;
@@ -63,7 +64,8 @@ impl SnapshotFile {
         meta: SnapshotMeta,
         body: impl Iterator<Item = Vec<u8>>,
     ) -> io::Result<SnapshotFile> {
-        let (mut crc, mut body_len) = (Digest::new(CrcAlgorithm::Crc32Iscsi), 0);
+        let mut crc = Digest::new(CrcAlgorithm::Crc32Iscsi);
+        let mut body_len = 0;
         for chunk in body {
             file.write_at(body_len, &chunk)?;
             crc.update(&chunk);

@@ -145,7 +145,8 @@ impl StateMachine {
 
     /// Replaces the state with a peer's and reapplies the later local entries. Returns the new generation.
     pub(crate) async fn adopt(&mut self, loaded: StateWithEngine) -> io::Result<u64> {
-        let (from, end) = (loaded.state.index() + 1, self.last_applied.map_or(0, |id| id.index) + 1);
+        let from = loaded.state.index() + 1;
+        let end = self.last_applied.map_or(0, |id| id.index) + 1;
         let entries = self.log.try_get_log_entries(from..end.max(from)).await?;
         if entries.len() as u64 != end.saturating_sub(from) {
             return Err(io::Error::other(space::FetchError::Purged));
@@ -398,7 +399,8 @@ impl RaftStateMachine<Config> for StateMachine {
         let (Source::File(file), true) = (received.source, received.meta == *meta) else {
             return Err(io::Error::other("snapshot does not match its announced metadata"));
         };
-        let (snapshots, generation) = (self.snapshots.clone(), self.generation + 1);
+        let snapshots = self.snapshots.clone();
+        let generation = self.generation + 1;
         let installed = self.env.blocking(move || snapshots.install(file, generation)).await;
         match &installed {
             Err(LoadError::Decode(error @ DecodeError::Version { .. })) => {
@@ -442,8 +444,10 @@ impl RaftSnapshotBuilder<Config> for Builder {
     type SnapshotData = Snapshot;
 
     async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
-        let (snapshots, meta) = (self.snapshots.clone(), self.meta.clone());
-        let (loaded, generation) = (self.loaded.clone(), self.generation);
+        let snapshots = self.snapshots.clone();
+        let meta = self.meta.clone();
+        let loaded = self.loaded.clone();
+        let generation = self.generation;
         let written = || self.snapshots.options().stats.written_bytes.load(Relaxed);
         let before = written();
         let built = self.env.blocking(move || snapshots.build(meta, loaded, generation)).await;

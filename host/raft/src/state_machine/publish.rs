@@ -126,8 +126,9 @@ impl Published {
             let mut fresh: Vec<_> = view.policies().filter(|policy| !seen.contains(&put(policy))).collect();
             fresh.sort_by_key(|policy| policy.put_index);
             for policy in fresh {
-                let (callbacks, digest, component) =
-                    (callbacks.clone(), policy.digest, policy.component.clone());
+                let callbacks = callbacks.clone();
+                let digest = policy.digest;
+                let component = policy.component.clone();
                 env.blocking(move || callbacks.policy_arrived(digest, &component)).await;
             }
             seen = view.policies().map(put).collect();

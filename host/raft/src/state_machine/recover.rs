@@ -69,7 +69,8 @@ impl StateMachine {
     }
 
     async fn try_recover(&mut self, archive: Option<&ArchiveLoader>) -> Result<(), FetchError> {
-        let (members, index) = (Members::of(&self.membership), self.last_applied.map_or(0, |id| id.index));
+        let members = Members::of(&self.membership);
+        let index = self.last_applied.map_or(0, |id| id.index);
         // A peer also has the placements of the policy, which the archive is replayed without.
         let fetched = self.peers.fetch_state(&self.snapshots, &members, &BTreeSet::new(), index).await;
         let loaded = match (fetched, archive) {

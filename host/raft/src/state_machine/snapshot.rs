@@ -56,7 +56,8 @@ impl Snapshot {
             Source::File(file) => return Ok(file.clone()),
             Source::Engine(export) => export.clone(),
         };
-        let (disk, meta) = (env.disk.clone(), self.meta.clone());
+        let disk = env.disk.clone();
+        let meta = self.meta.clone();
         let spool = move || {
             let mut spooled = export.file.lock();
             if let Some(file) = &*spooled {

@@ -117,6 +117,7 @@ async fn check_and_append(core: &Arc<Core>, version: u32) -> Result<u64, Finaliz
 /// The upgrade that must precede the first registration of a new cluster. The bootstrapping member stamps its
 /// log first, so that this survives a crash or a leader change.
 pub(crate) fn initial_entry(core: &Core) -> Option<Entry> {
-    let (view, version) = (core.published.view(), core.transport.format().current());
+    let view = core.published.view();
+    let version = core.transport.format().current();
     (view.version() < version && view.nodes().next().is_none()).then_some(Entry::Upgrade(version))
 }

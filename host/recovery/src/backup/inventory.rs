@@ -16,7 +16,8 @@ pub struct Inventory {
 
 impl Inventory {
     pub async fn list(store: &Store) -> Result<Inventory> {
-        let (mut listing, mut objects) = (store.listing(layout::all_data(), None), BTreeSet::new());
+        let mut listing = store.listing(layout::all_data(), None);
+        let mut objects = BTreeSet::new();
         while let Some(page) = listing.next_page().await? {
             objects.extend(page.iter().filter_map(layout::parse_data));
         }

@@ -101,7 +101,8 @@ impl<P: Pin> Run<'_, P> {
         let inventory = Inventory::list(destination).await?;
         progress("reading the metadata archive");
         let state = self.load().await?;
-        let (wal_stores, mut wals) = (WalStores::open(sources, &state).await, Vec::new());
+        let wal_stores = WalStores::open(sources, &state).await;
+        let mut wals = Vec::new();
         for wal in wal::pending(&state) {
             let store = wal_stores.get(&wal)?;
             wals.push((wal, store));

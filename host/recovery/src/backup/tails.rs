@@ -54,7 +54,8 @@ impl<'a> TailWriter<'a> {
                 checkpoint.with_context(|| format!("cannot read the producers of {}", tail.stream.name))?;
             anyhow::Ok((tail, checkpoint))
         });
-        let (mut tails, mut writer) = (tails.buffered(CONCURRENCY), Writer::new(now));
+        let mut tails = tails.buffered(CONCURRENCY);
+        let mut writer = Writer::new(now);
         while let Some((WalTail { stream, runs, eof, close_reason, .. }, mut checkpoint)) =
             tails.try_next().await?
         {

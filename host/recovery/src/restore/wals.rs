@@ -118,7 +118,8 @@ impl Wals {
             true => self.treat_as_older_copy(&state),
             false => self.stores.add(&state).await,
         }
-        let (wals, mut unarchived) = (Vec::from_iter(wal::unrecovered(&state)), Unarchived::default());
+        let wals = Vec::from_iter(wal::unrecovered(&state));
+        let mut unarchived = Unarchived::default();
         for (done, wal) in wals.iter().enumerate() {
             progress(&format!("sealing write-ahead log {} of {}", done + 1, wals.len()));
             if self.lost.contains_key(&wal.session) {
@@ -204,7 +205,8 @@ impl Wals {
         progress: Progress<'_>,
     ) -> Result<BTreeSet<Arc<str>>> {
         progress("committing the write-ahead logs");
-        let (mut writer, mut discarded) = (TailWriter::new(store, store), BTreeSet::new());
+        let mut writer = TailWriter::new(store, store);
+        let mut discarded = BTreeSet::new();
         for wal in wal::pending(state) {
             if self.lost.contains_key(&wal.session) || state.open_count(wal.session) == 0 {
                 continue;

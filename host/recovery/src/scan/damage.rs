@@ -43,7 +43,8 @@ pub fn affected(state: &State, stream: &Stream, piece: &Piece) -> Vec<Arc<str>> 
 
 /// The stream and its direct and indirect forks, as far as they still contain part of the run.
 fn readers(state: &State, stream: &Stream, run: &Run) -> Vec<Arc<str>> {
-    let (mut names, mut pending) = (Vec::new(), vec![(stream, run.end)]);
+    let mut names = Vec::new();
+    let mut pending = vec![(stream, run.end)];
     while let Some((stream, end)) = pending.pop() {
         if !stream.deleted && stream.start < end {
             names.push(stream.name.clone());

@@ -63,14 +63,18 @@ pub async fn process<T>(
         index.context("cannot sort the metadata; free space there, or set TMPDIR to another directory")?;
     let objects = || index.objects().map(|(key, pieces)| Referenced { key, state, pieces });
     let (count, total) = objects().fold((0, 0), |(count, bytes), object| (count + 1, bytes + object.size()));
-    let (memory, work, clock) = (&Semaphore::new(MEMORY_BYTES as usize), &work, &store.env().clock);
+    let memory = &Semaphore::new(MEMORY_BYTES as usize);
+    let work = &work;
+    let clock = &store.env().clock;
     let tasks = stream::iter(objects()).map(|object| async move {
         let _permit = memory.acquire_many(object.size().min(MEMORY_BYTES.into()) as u32).await?;
         let result = work(&object).await?;
         anyhow::Ok((object, result))
     });
     let mut tasks = tasks.buffer_unordered(CONCURRENCY);
-    let (mut finished, mut bytes, mut reported) = (0u64, 0, clock.monotonic());
+    let mut finished = 0u64;
+    let mut bytes = 0;
+    let mut reported = clock.monotonic();
     while let Some((object, result)) = tasks.try_next().await? {
         done(object.key, result);
         (finished, bytes) = (finished + 1, bytes + object.size());

@@ -148,7 +148,8 @@ impl PendingWal {
         is_stale: impl AsyncFn() -> Result<bool>,
     ) -> Result<Result<Vec<WalTail>, Damage>> {
         let Some(range) = range else { return Ok(Err(self.missing(view))) };
-        let (mut replay, mut groups) = (TailReplay::new(view, self.session), try_replay(store, &range));
+        let mut replay = TailReplay::new(view, self.session);
+        let mut groups = try_replay(store, &range);
         let mut first_loss = None;
         while let Some(group) = self.timeout(store, groups.try_next()).await?? {
             replay.push(&group)?;

@@ -102,7 +102,8 @@ impl PolicyFlags {
             Some(config) => format!("{} with {}", file.display(), config.display()),
             None => file.display().to_string(),
         })?;
-        let (description, digest) = (checked.report.description, headwater_policy::digest_of(&component));
+        let description = checked.report.description;
+        let digest = headwater_policy::digest_of(&component);
         let name = self.initial_policy_name.as_deref().unwrap_or(&description.name);
         check_policy_name(name).map_err(|error| anyhow!("{error}; set --initial-policy-name"))?;
         ensure!(

@@ -143,7 +143,8 @@ async fn wait_for_founder(parts: &Components) -> bool {
     if parts.metadata.view().version() < V19 {
         return true;
     }
-    let (mut ended, mut fatal) = (parts.metadata.session_end(), parts.metadata.fatal());
+    let mut ended = parts.metadata.session_end();
+    let mut fatal = parts.metadata.fatal();
     loop {
         tokio::select! {
             biased;

@@ -68,7 +68,8 @@ async fn until_decided<F: Future<Output = Round>>(
     waiting: &str,
     check: impl Fn() -> F,
 ) -> Result<(), NodeError> {
-    let (mut differed, mut logged) = (false, None);
+    let mut differed = false;
+    let mut logged = None;
     loop {
         let round = check().await;
         // Exiting needs two rounds in a row, each with its own marker.

@@ -100,7 +100,8 @@ pub async fn respond(stores: &Stores, marker: Option<u128>) -> StoreMatch {
 }
 
 async fn compare_with(parts: &Components, member: Member, votes: bool, marker: Option<u128>) -> Comparison {
-    let (metadata, node) = (&parts.metadata, member.node);
+    let metadata = &parts.metadata;
+    let node = member.node;
     let comparison = |serves, result| Comparison { node, votes, serves, result };
     if member == metadata.me() {
         return comparison(false, StoreMatch::Same);
@@ -129,7 +130,8 @@ async fn compare_with(parts: &Components, member: Member, votes: bool, marker: O
 
 /// Has the leader archive a new log entry, and looks for that entry in this node's store.
 async fn compare_archives(parts: &Components) -> Result<StoreMatch, String> {
-    let (metadata, registration) = (&parts.metadata, parts.registration());
+    let metadata = &parts.metadata;
+    let registration = parts.registration();
     // Without a session, a node can only propose a registration. This one continues a session that never existed,
     // so it is logged and rejected.
     let session = Session { node: registration.node, epoch: Epoch(0) };

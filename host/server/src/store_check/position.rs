@@ -85,7 +85,8 @@ fn read<const N: usize>(env: &Env, file: &Path, cluster: ClusterId) -> Option<[u
 }
 
 async fn write(env: &Env, file: PathBuf, cluster: ClusterId, numbers: String) {
-    let (disk, text) = (env.disk.clone(), format!("{cluster} {numbers}\n"));
+    let disk = env.disk.clone();
+    let text = format!("{cluster} {numbers}\n");
     if let Err(error) = env.blocking(move || disk.write_atomic(&file, text.as_bytes())).await {
         tracing::debug!(%error, "failed to record a position in the data directory");
     }
@@ -120,7 +121,8 @@ pub async fn record(env: Env, data: PathBuf, metadata: Metadata) {
 
 /// Keeps a WAL's position up to date until cancelled.
 pub async fn record_wal(env: Env, data: PathBuf, cluster: ClusterId, wal: Wal) {
-    let (Session { node, epoch }, mut recorded) = (wal.session(), WalSeq(0));
+    let Session { node, epoch } = wal.session();
+    let mut recorded = WalSeq(0);
     loop {
         env.clock.sleep(WAL_INTERVAL).await;
         let end = wal.durable();

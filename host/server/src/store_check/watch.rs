@@ -41,7 +41,8 @@ async fn new_server(parts: &Components, session: Session) -> Result<Option<WalSe
 
 /// Records a server once it has everything of the WAL that is not committed, so that a successor notices a change.
 async fn record_server(parts: &Components, streams: &Streams, server: WalServer) -> anyhow::Result<()> {
-    let (store, session) = (parts.stores.wal(), streams.session());
+    let store = parts.stores.wal();
+    let session = streams.session();
     // Afterwards, every group that went to the former server is below `end`.
     streams.wal().prove().await?;
     let end = streams.wal().durable();
@@ -56,14 +57,16 @@ async fn record_server(parts: &Components, streams: &Streams, server: WalServer)
 }
 
 async fn wal_loss(parts: &Components, streams: &Streams) -> StoreError {
-    let (store, session) = (parts.stores.wal(), streams.session());
+    let store = parts.stores.wal();
+    let session = streams.session();
     // A file WAL checks its directory with every write.
     let has_objects =
         parts.metadata.view().sessions().any(|it| it.session == session && it.info.wal == WalFormat::Objects);
     if !has_objects || !store.keeps_anchors() {
         return pending().await;
     }
-    let (mut former, mut newest) = (WalSeq(0), streams.wal().durable());
+    let mut former = WalSeq(0);
+    let mut newest = streams.wal().durable();
     while !check_round(parts, streams, former, newest).await {
         parts.env.clock.sleep(WAL_INTERVAL).await;
         (former, newest) = (newest, streams.wal().durable());
@@ -79,7 +82,8 @@ async fn wal_loss(parts: &Components, streams: &Streams) -> StoreError {
 
 /// Returns true if the WAL has lost groups. It was durable up to `former` a round ago, and is up to `newest` now.
 async fn check_round(parts: &Components, streams: &Streams, former: WalSeq, newest: WalSeq) -> bool {
-    let (store, session) = (parts.stores.wal(), streams.session());
+    let store = parts.stores.wal();
+    let session = streams.session();
     let trim = || parts.metadata.view().progress(session).map_or(WalSeq(0), |progress| progress.trim);
     let end = former.max(trim());
     let mut is_intact = pin!(async {
@@ -124,7 +128,8 @@ async fn check_all(parts: &Components, streams: &Streams, ends: &BTreeSet<WalSeq
 
 /// Whether the session's WAL, which was durable up to `end`, is confirmed to end earlier.
 async fn has_lost(parts: &Components, streams: &Streams, end: WalSeq) -> anyhow::Result<bool> {
-    let (store, session) = (parts.stores.wal(), streams.session());
+    let store = parts.stores.wal();
+    let session = streams.session();
     let is_registered = || parts.metadata.view().progress(session).is_some();
     if end == WalSeq(0) || store.has_group_before(session, end).await? || !is_registered() {
         return Ok(false);

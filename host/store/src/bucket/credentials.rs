@@ -72,7 +72,8 @@ impl<T: Clone + Send + 'static> Kept<T> {
         if self.state.lock().is_none() {
             return fetch.await.inspect(|credentials| self.keep(credentials.clone()));
         }
-        let (env, is_recent) = (&self.refresher.env, self.younger_than(VALIDITY).is_some());
+        let env = &self.refresher.env;
+        let is_recent = self.younger_than(VALIDITY).is_some();
         let is_failing = self.with_state(|state| state.retry_at.is_some());
         if let Some(refresh) = self.start_refresh(fetch).filter(|_| !is_recent && !is_failing) {
             env.timeout(MAX_WAIT, refresh).await;
@@ -189,7 +190,8 @@ mod tests {
 
         /// The credentials and the wait in milliseconds, if the endpoint gives `response` after `millis`.
         async fn get(&self, millis: u64, response: Option<u32>) -> (Option<u32>, u128) {
-            let (started, delay) = (self.env.clock.monotonic(), self.sleep(millis));
+            let started = self.env.clock.monotonic();
+            let delay = self.sleep(millis);
             let fetch = delay.map(move |()| response.ok_or_else(|| io::Error::other("500")));
             (self.kept.get(fetch).await.ok(), (self.env.clock.monotonic() - started).as_millis())
         }

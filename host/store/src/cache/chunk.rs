@@ -26,7 +26,8 @@ impl Extent {
     /// at nearby positions share chunks. Both must be multiples of [`BLOCK_SIZE`].
     pub fn next_chunk(&self, size: u64, alignment: u64) -> Chunk {
         let Extent { run, wanted } = self;
-        let (object, alignment) = (run.object, alignment.min(size));
+        let object = run.object;
+        let alignment = alignment.min(size);
         let start = run.offset - BODY_OFFSET;
         let end = start + run.bytes();
         if run.bytes() <= alignment {

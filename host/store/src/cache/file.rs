@@ -56,7 +56,8 @@ impl FileReader {
         if self.open.is_none() {
             self.open = Box::pin(OpenObject::open(cache, chunk.object)).await;
         }
-        let (OpenObject { file, index, .. }, store) = (self.open.as_ref()?, &cache.inner.store);
+        let OpenObject { file, index, .. } = self.open.as_ref()?;
+        let store = &cache.inner.store;
         let len = chunk.end.min(index.data).checked_sub(chunk.start).filter(|len| *len > 0)?;
         let buffer = Buffer::new(&cache.inner.files, len as usize);
         let buffer = store.env().read_file_at(file, BODY_OFFSET + chunk.start, buffer).await.ok()?;

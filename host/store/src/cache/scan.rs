@@ -195,7 +195,8 @@ impl Scan {
         request: Option<OwnedSemaphorePermit>,
     ) {
         let source = self.cache.cached(chunk).map(Source::Cache).unwrap_or_else(|| {
-            let (cache, class) = (self.cache.clone(), self.class);
+            let cache = self.cache.clone();
+            let class = self.class;
             Source::Store(Task::spawn(async move {
                 let _request = request;
                 let clock = &cache.inner.store.env().clock;

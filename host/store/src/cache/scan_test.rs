@@ -40,7 +40,8 @@ impl Fixture {
         let total: usize = lens.iter().sum();
         let bytes = Bytes::from((0..251).collect::<Vec<u8>>().repeat(total / 251 + 1)).slice(..total);
         let keys = Keys::new(Session { node: NodeId(1), epoch: Epoch(100) }, 7);
-        let (mut runs, mut at) = (Vec::new(), 0);
+        let mut runs = Vec::new();
+        let mut at = 0;
         for len in lens {
             let mut writer = Writer::new(7);
             writer.add(StreamId(1), StreamEpoch(1), Position(0), [Bytes::from("other")], None, false);
@@ -71,7 +72,9 @@ impl Fixture {
     /// Checks the bytes of a read, and returns its round trips and requests.
     async fn read(&self, mut from: usize, to: usize) -> (u128, u64) {
         let clock = &self.store.env().clock;
-        let (started, gets, mut scan) = (clock.monotonic(), self.gets(), self.scan(from, to));
+        let started = clock.monotonic();
+        let gets = self.gets();
+        let mut scan = self.scan(from, to);
         while let Some(piece) = scan.try_next().await.unwrap() {
             assert!(piece == self.bytes[from..from + piece.len()], "wrong bytes at {from}");
             from += piece.len();
@@ -127,7 +130,8 @@ async fn stalled_readers_stay_within_the_budget_and_block_no_admitted_reader() {
     let budget = MemoryBudget::new(MemoryBudget::MIN_LIMIT);
     let mut fixture = Fixture::new(bucket(ROUND_TRIP).with_memory(budget), &[8 * MIB]).await;
     fixture.cache = BlockCache::new(&fixture.store, 0, 256 << 10);
-    let (memory, mut stalled) = (fixture.cache.memory(), Vec::new());
+    let memory = fixture.cache.memory();
+    let mut stalled = Vec::new();
     while let Some(admission) = memory.admit(u64::MAX).now_or_never() {
         let mut scan = fixture.scan(0, 8 * MIB);
         stalled.push((admission, scan.try_next().await.unwrap(), scan));
@@ -156,7 +160,8 @@ async fn damage_is_reported_for_small_and_large_runs() {
     for len in [100, MIB] {
         let (_root, store) = directory();
         let fixture = Fixture::new(store, &[len]).await;
-        let (objects, run) = (fixture.store.objects(), fixture.runs[0]);
+        let objects = fixture.store.objects();
+        let run = fixture.runs[0];
         let path = layout::data(run.object);
         let mut stored = objects.get(&path).await.unwrap().bytes().await.unwrap().to_vec();
         let middle = run.offset as usize + len / 2;

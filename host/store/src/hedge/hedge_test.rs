@@ -58,7 +58,8 @@ impl Bucket {
 
     /// Holds the next request, and lets it through after `millis`.
     fn delay(&self, op: Op, fault: fn(Gate) -> Fault, millis: u64) {
-        let (gate, delay) = (Gate::default(), self.store.env().clock.sleep(Duration::from_millis(millis)));
+        let gate = Gate::default();
+        let delay = self.store.env().clock.sleep(Duration::from_millis(millis));
         self.faults.add(op, "", fault(gate.clone()), 1);
         tokio::spawn(async move {
             delay.await;
@@ -77,7 +78,9 @@ impl Bucket {
 }
 
 async fn append(wal: &Wal, start: u64) -> Result<WalSeq, WalError> {
-    let (stream, epoch, start) = (StreamId(1), StreamEpoch(1), Position(start));
+    let stream = StreamId(1);
+    let epoch = StreamEpoch(1);
+    let start = Position(start);
     let record = Record { stream, epoch, start, bytes: "x".into(), eof: false, meta: "".into() };
     wal.submit(wal.reserve(record.size()).await?, record).await
 }
@@ -143,7 +146,8 @@ async fn a_copy_that_conflicts_with_the_original_waits_for_it() {
 
 #[tokio::test(start_paused = true)]
 async fn of_two_writers_with_copies_one_gets_the_key() {
-    let (bucket, path) = (Bucket::probed().await, Path::from("a"));
+    let bucket = Bucket::probed().await;
+    let path = Path::from("a");
     bucket.delay(Op::Put, Fault::Late, 1_000);
     let (slow, quick) = tokio::join!(
         biased;
@@ -171,7 +175,8 @@ async fn an_erasure_waits_for_a_copy_that_arrives_after_the_trim() {
 #[tokio::test(start_paused = true)]
 async fn a_copy_that_arrives_after_the_seal_changes_no_recovery() {
     let bucket = Bucket::probed().await;
-    let (store, wal) = (&bucket.store, bucket.wal());
+    let store = &bucket.store;
+    let wal = bucket.wal();
     bucket.delay(Op::Put, Fault::Late, 3_000);
     append(&wal, 0).await.unwrap();
     let log = seal(store, N1, 7, WalFormat::Objects, WalSeq(0), N2).await.unwrap();

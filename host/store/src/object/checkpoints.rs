@@ -55,7 +55,8 @@ impl CheckpointReader {
         if pages.len().is_power_of_two() {
             pages.retain(|_, page| page.upgrade().is_some());
         }
-        let (store, path) = (self.store.clone(), layout::data(checkpoint.object));
+        let store = self.store.clone();
+        let path = layout::data(checkpoint.object);
         let page = async move { store.get_once(&path, Some(start..end)).await.ok() }.boxed().shared();
         pages.insert(key, page.downgrade()?);
         Some(CheckpointPage(page))

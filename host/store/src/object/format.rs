@@ -88,7 +88,8 @@ impl Index {
         let len = usize::try_from(Self::len_in(suffix)?).unwrap_or(usize::MAX);
         let end = suffix.len() - TRAILER;
         let start = end.checked_sub(len).ok_or("index is truncated")?;
-        let (index, trailer) = (&suffix[start..end], &suffix[end..]);
+        let index = &suffix[start..end];
+        let trailer = &suffix[end..];
         if crc32c(index) != u32_at(trailer, 4) {
             return Err("index checksum mismatch".into());
         }
@@ -123,7 +124,9 @@ impl Index {
 
 /// Block checksums of the concatenation of `parts`.
 pub(crate) fn checksums(parts: &[Bytes]) -> Vec<u32> {
-    let (mut blocks, mut crc, mut left) = (Vec::new(), 0, BLOCK_SIZE as usize);
+    let mut blocks = Vec::new();
+    let mut crc = 0;
+    let mut left = BLOCK_SIZE as usize;
     for part in parts {
         let mut rest = &part[..];
         while !rest.is_empty() {

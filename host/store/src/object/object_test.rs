@@ -234,7 +234,9 @@ async fn small_runs_are_merged() {
         put(&store, &object).await.expect("stored");
         runs.push(object.runs[1].run.expect("run"));
     }
-    let (gate, turns, asked) = (Gate::default(), Semaphore::new(10), faults.asked(Op::Get));
+    let gate = Gate::default();
+    let turns = Semaphore::new(10);
+    let asked = faults.asked(Op::Get);
     faults.add(Op::Get, "data/", Fault::Late(gate.clone()), 12);
     let mut joining =
         Box::pin(compact::concatenate(&store, &turns, &keys, StreamId(1), StreamEpoch(1), &runs));
@@ -260,7 +262,8 @@ async fn small_runs_are_merged() {
 /// Cases: OBJ-01.
 #[tokio::test(start_paused = true)]
 async fn garbage_collection_yields_to_failing_requests() {
-    let (faults, env) = (Faults::default(), World::new(1).env("n1"));
+    let faults = Faults::default();
+    let env = World::new(1).env("n1");
     let store = Store::from_object_store(faults.wrap(Arc::new(InMemory::new())), Kind::S3, env.clone());
     let (object, _) = object(&Keys::new(N1, 7));
     faults.add(Op::Put, "data/", Fault::Unavailable, u64::MAX);
@@ -333,7 +336,8 @@ async fn unsupported_object_version_is_not_loss() {
     let (run, checkpoint) = object.runs[0].run.zip(object.runs[0].checkpoint).expect("both were written");
     assert_unsupported(whole(&store, &run, 0, 10).await, &object);
     assert_unsupported(read_checkpoint(&store, &checkpoint).await, &object);
-    let (permits, keys) = (Semaphore::new(1), Keys::new(N1, 8));
+    let permits = Semaphore::new(1);
+    let keys = Keys::new(N1, 8);
     let merged = compact::concatenate(&store, &permits, &keys, StreamId(1), StreamEpoch(1), &[run]).await;
     assert_unsupported(merged, &object);
 }

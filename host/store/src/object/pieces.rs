@@ -125,7 +125,8 @@ mod tests {
     /// Two objects with ten runs each. Run `n` is 100 times the byte `n`.
     async fn stored() -> (Store, Vec<Piece>) {
         let store = Store::open("memory://", Env::real()).unwrap();
-        let (keys, mut pieces) = (Keys::new(Session { node: NodeId(1), epoch: Epoch(1) }, 1), Vec::new());
+        let keys = Keys::new(Session { node: NodeId(1), epoch: Epoch(1) }, 1);
+        let mut pieces = Vec::new();
         for numbers in [0..10u8, 10..20] {
             let mut writer = Writer::new(0);
             for n in numbers {

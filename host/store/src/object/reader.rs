@@ -71,15 +71,18 @@ pub fn read_range(
     from: Position,
     to: Position,
 ) -> BoxStream<'static, Result<Bytes, ReadError>> {
-    let (store, key) = (store.clone(), run.object);
+    let store = store.clone();
+    let key = run.object;
     let Some(wanted) = body_range(run, from, to) else { return stream::empty().boxed() };
     let whole = wanted.start / BLOCK_SIZE * BLOCK_SIZE..wanted.end;
     let pieces = async move {
         let index = read_index(&store, key).await?;
         let starts = stream::iter(whole.clone().step_by(CHUNK_SIZE as usize));
         let pieces = starts.map(move |start| {
-            let (store, index) = (store.clone(), index.clone());
-            let (end, wanted) = ((start + CHUNK_SIZE).min(whole.end), wanted.clone());
+            let store = store.clone();
+            let index = index.clone();
+            let end = (start + CHUNK_SIZE).min(whole.end);
+            let wanted = wanted.clone();
             async move {
                 let bytes =
                     verify_blocks(key, &index, start..end, get_blocks(&store, key, start..end).await?)?;
@@ -97,7 +100,8 @@ fn failed<T: Send + 'static>(error: ReadError) -> BoxStream<'static, Result<T, R
 
 /// Maps stream positions to body offsets. Returns `None` for an empty range.
 pub(crate) fn body_range(run: &Run, from: Position, to: Position) -> Option<Range<u64>> {
-    let (from, to) = (from.max(run.start), to.min(run.end));
+    let from = from.max(run.start);
+    let to = to.min(run.end);
     let first = run.offset.checked_sub(BODY_OFFSET)?;
     (from < to).then(|| first + (from.0 - run.start.0)..first + (to.0 - run.start.0))
 }

@@ -101,7 +101,8 @@ impl Writer {
     ) {
         let bytes: Vec<Bytes> = bytes.into_iter().filter(|piece| !piece.is_empty()).collect();
         self.len += total(&bytes) + checkpoint.as_ref().map_or(0, |bytes| bytes.len() as u64);
-        let (written, times) = (self.written, Times::new(start));
+        let written = self.written;
+        let times = Times::new(start);
         self.pieces.push(Piece { stream, epoch, start, bytes, checkpoint, eof, written, times });
     }
 

@@ -36,7 +36,8 @@ impl Connection {
         warnings: Arc<Warnings>,
     ) -> Result<Connection, Error> {
         let mut config = settings.config(&settings.endpoints[endpoint]);
-        let (settings, disk) = (settings.clone(), env.disk.clone());
+        let settings = settings.clone();
+        let disk = env.disk.clone();
         let read_files = move || -> Result<_, String> {
             let password = password::read(&settings, &settings.endpoints[endpoint], &*disk)?;
             Ok((password, settings.tls.connector(&*disk)?))
@@ -64,7 +65,8 @@ impl Connection {
 
     /// Asks the server to cancel the current statement.
     pub(super) fn cancel(&self) -> impl Future<Output = ()> + use<> {
-        let (token, tls) = (self.client.cancel_token(), self.tls.clone());
+        let token = self.client.cancel_token();
+        let tls = self.tls.clone();
         async move { drop(token.cancel_query(tls).await) }
     }
 

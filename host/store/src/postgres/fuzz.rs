@@ -32,7 +32,8 @@ pub fn connection_string(input: &[u8]) {
 
 /// Uses the input as a password file, and as a password in one.
 pub fn password_file(input: &[u8]) {
-    let (text, wanted) = (decode(input), ["db", "5432", "streams", "me"]);
+    let text = decode(input);
+    let wanted = ["db", "5432", "streams", "me"];
     let _ = find(&text, wanted);
     if let Some(password) = bare(&text) {
         assert_eq!(password, text.trim_end_matches(['\r', '\n']));

@@ -64,7 +64,9 @@ pub(super) fn bare(text: &str) -> Option<String> {
 
 /// Splits a line at colons. A backslash escapes the next character.
 fn fields(line: &str) -> Vec<String> {
-    let (mut fields, mut field, mut chars) = (Vec::new(), String::new(), line.chars());
+    let mut fields = Vec::new();
+    let mut field = String::new();
+    let mut chars = line.chars();
     while let Some(next) = chars.next() {
         match next {
             ':' => fields.push(std::mem::take(&mut field)),

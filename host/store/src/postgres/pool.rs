@@ -66,7 +66,8 @@ impl Pool {
         parameters: Parameters<'_>,
         sent: usize,
     ) -> Result<Vec<Row>, Error> {
-        let (primary, slots) = (&self.primary, &self.lanes[lane as usize]);
+        let primary = &self.primary;
+        let slots = &self.lanes[lane as usize];
         let permit = slots.free.clone().acquire_owned().await.expect("the semaphore is never closed");
         let now = || primary.env.clock.monotonic();
         let pooled = match slots.take_idle(primary.generation(), now()) {
@@ -141,7 +142,9 @@ impl Drop for Lease<'_> {
         let (Some((mut pooled, permit)), Ok(runtime)) = (self.busy.take(), Handle::try_current()) else {
             return;
         };
-        let (env, slots, sent) = (self.primary.env.clone(), self.slots.clone(), self.sent);
+        let env = self.primary.env.clone();
+        let slots = self.slots.clone();
+        let sent = self.sent;
         let grace = self.deadline.saturating_sub(env.clock.monotonic());
         if grace.is_zero() {
             // If the network dropped this connection silently, the retry must not try the others one by one.

@@ -87,7 +87,8 @@ impl Primary {
 
     /// Returns a connection to the primary, and its generation.
     pub(super) async fn connect(&self) -> Result<(Connection, u64), Error> {
-        let (first, count) = (self.first.load(Relaxed), self.settings.endpoints.len());
+        let first = self.first.load(Relaxed);
+        let count = self.settings.endpoints.len();
         let mut errors = Vec::new();
         for endpoint in (first..first + count).map(|n| n % count) {
             // If the caller gives up on an endpoint that does not respond, the next one begins after it.

@@ -146,7 +146,8 @@ impl Settings {
     /// The URL takes precedence over the variables. It must have passed [`url::check_no_secrets`].
     pub(super) fn parse(url: &str, variables: &BTreeMap<String, String>) -> Result<Settings, String> {
         let source = Source { parts: url::parts(url)?, variables };
-        let (endpoints, config) = (source.endpoints()?, source.config()?);
+        let endpoints = source.endpoints()?;
+        let config = source.config()?;
         let password = match (source.variable("PGPASSWORD"), source.get("passfile", "PGPASSFILE")) {
             (Some(password), _) => Password::Given(password.to_owned()),
             (None, Some(file)) => Password::File(PathBuf::from(file)),

@@ -98,7 +98,8 @@ impl Table {
         if !self.was_seen.load(Relaxed) {
             self.create().await?;
         }
-        let (name, is_logged) = (self.name(), self.is_logged());
+        let name = self.name();
+        let is_logged = self.is_logged();
         let has_fsync = if self.settings().allows_fsync_off { "true" } else { HAS_FSYNC };
         let action = if overwrite { "UPDATE SET contents = excluded.contents" } else { "NOTHING" };
         // The settings can change at any time, so each write checks them.

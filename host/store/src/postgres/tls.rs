@@ -95,7 +95,8 @@ impl Tls {
 
 /// Does not parse the certificate, which may be of X.509 version 1. The server checks it.
 fn read_identity(cert: &Path, key: &Path, disk: &dyn Disk) -> Result<SingleCertAndKey, String> {
-    let (chain, name) = (read_certificates("sslcert", cert, disk)?, key.display());
+    let chain = read_certificates("sslcert", cert, disk)?;
+    let name = key.display();
     let bytes = disk.read(key).map_err(|error| format!("cannot read sslkey {name}: {error}"))?;
     let key = PrivateKeyDer::from_pem_slice(&bytes).ok().or_else(|| PrivateKeyDer::try_from(bytes).ok());
     let key = key.and_then(|key| aws_lc_rs::sign::any_supported_type(&key).ok());

@@ -94,7 +94,8 @@ pub(super) fn parts(url: &str) -> Result<BTreeMap<&str, String>, String> {
     }
     let (user, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
     let (hosts, ports): (Vec<_>, Vec<_>) = hosts.split(',').map(split_port).unzip();
-    let (hosts, ports) = (hosts.join(","), ports.join(","));
+    let hosts = hosts.join(",");
+    let ports = ports.join(",");
     let given = [("host", &*hosts), ("port", &*ports), ("user", user), ("dbname", database)];
     let given = given.into_iter().filter(|(_, value)| !value.trim_matches(',').is_empty());
     let mut parts: BTreeMap<_, _> = given.map(|(name, value)| (name, decode(value))).collect();
@@ -123,12 +124,15 @@ fn split_port(text: &str) -> (&str, &str) {
 
 /// The URL of a string such as `host=db user=me`. `None` for any other text, and for one with a password.
 pub fn url_of_keywords(text: &str) -> Option<String> {
-    let (mut pairs, mut rest) = (Vec::new(), text.trim());
+    let mut pairs = Vec::new();
+    let mut rest = text.trim();
     while !rest.is_empty() {
         let (name, after) = rest.split_once('=')?;
-        let (name, after) = (Some(name.trim()).filter(|name| is_known(name))?, after.trim_start());
+        let name = Some(name.trim()).filter(|name| is_known(name))?;
+        let after = after.trim_start();
         let is_quoted = after.starts_with('\'');
-        let (mut value, mut chars) = (String::new(), after[usize::from(is_quoted)..].chars());
+        let mut value = String::new();
+        let mut chars = after[usize::from(is_quoted)..].chars();
         loop {
             match chars.next() {
                 Some('\\') => value.extend(chars.next()),

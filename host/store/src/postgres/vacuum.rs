@@ -53,7 +53,8 @@ impl Vacuum {
 }
 
 async fn run(pool: Arc<Pool>, state: Arc<Mutex<State>>) {
-    let (env, vacuum) = (&pool.primary.env, format!("VACUUM (SKIP_LOCKED) {}", pool.primary.settings.table));
+    let env = &pool.primary.env;
+    let vacuum = format!("VACUUM (SKIP_LOCKED) {}", pool.primary.settings.table);
     loop {
         let started = env.clock.monotonic();
         if let Some(Err(error)) = env.timeout(TIMEOUT, pool.query(Lane::Bulk, &vacuum, &[], 0)).await {

@@ -38,7 +38,8 @@ struct Fixture {
 
 impl Fixture {
     fn new(settings: WalSettings) -> Fixture {
-        let (faults, groups) = (Faults::default(), Arc::new(Groups::default()));
+        let faults = Faults::default();
+        let groups = Arc::new(Groups::default());
         let objects = faults.wrap(Arc::new(InMemory::new()));
         let store = Store::from_object_store(objects, Kind::S3, World::new(1).env("n1"));
         let settings = WalSettings { in_flight: Some(1), object_bytes: 150 << 10, ..settings };
@@ -47,7 +48,9 @@ impl Fixture {
     }
 
     fn submit(&self, stream: u64, start: u64, len: usize) -> Ticket {
-        let (stream, epoch, start) = (StreamId(stream), StreamEpoch(1), Position(start));
+        let stream = StreamId(stream);
+        let epoch = StreamEpoch(1);
+        let start = Position(start);
         let record =
             Record { stream, epoch, start, bytes: vec![0; len].into(), eof: false, meta: Bytes::new() };
         self.wal.submit(self.wal.try_reserve(record.size()).expect("memory"), record)

@@ -254,7 +254,8 @@ impl Flusher {
         let version = *shared.version.lock();
         let mode = if self.single_groups >= SEQUENTIAL_GROUPS { WaitMode::Spin } else { WaitMode::Park };
         Box::pin(async move {
-            let (session, nonce) = (shared.session, shared.nonce);
+            let session = shared.session;
+            let nonce = shared.nonce;
             let parts = format::encode_as(version, session, nonce, seq, durable, before.as_deref(), &records);
             fail_point!("store.wal.before_put");
             // Planted bug: see tests/simulation/workloads/planted.rs.

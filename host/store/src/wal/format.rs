@@ -119,7 +119,9 @@ pub(crate) fn encode_as(
     let body = parts.iter().map(|part| part.len() as u64).sum();
     let count = records.len() as u32;
     let digest = version.digest(&parts);
-    let (kind, seq, durable) = (Kind::Records, seq.0, durable.0);
+    let kind = Kind::Records;
+    let seq = seq.0;
+    let durable = durable.0;
     let header = Header { kind, session, nonce, seq, durable, count, body, digest };
     parts[0] = Bytes::copy_from_slice(&header.encode_as(version));
     parts
@@ -146,7 +148,9 @@ pub(crate) fn encode_seal(session: Session, nonce: u128, seq: WalSeq, by: Sessio
     body.put_u64_le(by.epoch.0);
     let body = body.freeze();
     let digest = header::digest(std::slice::from_ref(&body));
-    let (kind, seq, len) = (Kind::Seal, seq.0, body.len() as u64);
+    let kind = Kind::Seal;
+    let seq = seq.0;
+    let len = body.len() as u64;
     let header = Header { kind, session, nonce, seq, durable: seq, count: 0, body: len, digest };
     vec![Bytes::copy_from_slice(&header.encode()), body]
 }
@@ -157,7 +161,8 @@ pub(crate) fn decode(session: Session, seq: WalSeq, object: &Bytes) -> Result<De
     header::check_version(object)?;
     let header = Header::decode(object).map_err(damaged)?;
     if header.session != session || header.seq != seq.0 {
-        let (whose, number) = (header.session, header.seq);
+        let whose = header.session;
+        let number = header.seq;
         return Err(damaged(format!("misplaced object: its header has number {number} of session {whose}")));
     }
     let body = object.slice(header::LEN..);
@@ -246,7 +251,8 @@ fn take_records(session: Session, seq: WalSeq, body: &Bytes, count: u32) -> (Vec
     let mut at = 0usize;
     for index in 0..count {
         let Some(fixed) = body.get(at..).and_then(|rest| rest.first_chunk::<RECORD>()) else { break };
-        let (bytes, meta) = (u32_at(fixed, 28) as usize, u32_at(fixed, 32) as usize);
+        let bytes = u32_at(fixed, 28) as usize;
+        let meta = u32_at(fixed, 32) as usize;
         let middle = at + RECORD + meta;
         let end = middle + bytes;
         if end > body.len() {

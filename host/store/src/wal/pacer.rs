@@ -213,7 +213,8 @@ mod tests {
 
     #[test]
     fn hedges_count_against_the_interval() {
-        let (mut pacer, mut now) = (Pacer::new(ms(100)), ms(0));
+        let mut pacer = Pacer::new(ms(100));
+        let mut now = ms(0);
         let starts = [0, 1, 0, 0, 0, 0, 0].map(|hedges| {
             now = pacer.hold(now, 0, None).map_or(now, |hold| hold.until);
             pacer.started(now, hedges);

@@ -72,7 +72,8 @@ impl Lanes {
     }
 
     pub fn push(&mut self, queued: QueuedRecord, may_be_overtaken: bool) {
-        let (stream, size) = (queued.record.stream, queued.record.size());
+        let stream = queued.record.stream;
+        let size = queued.record.size();
         let lane = if (may_be_overtaken && size > SMALL) || self.slow_streams.contains_key(&stream) {
             self.slow_streams.insert(stream, self.submitted);
             &mut self.slow
@@ -86,13 +87,15 @@ impl Lanes {
 
     /// Takes a group of up to `limit` bytes. Its first record may exceed that, and so may an overdue large one.
     pub fn take(&mut self, limit: usize, includes_slow: bool) -> Vec<QueuedRecord> {
-        let (mut group, mut bytes) = (Vec::with_capacity(self.fast.records.len()), 0);
+        let mut group = Vec::with_capacity(self.fast.records.len());
+        let mut bytes = 0;
         while let Some((_, queued)) = self.fast.pop_if(|_, size| bytes == 0 || bytes + size <= limit) {
             bytes += queued.record.size();
             group.push(queued);
         }
         // An older record in the other lane may be of the same stream.
-        let (before, fast_len) = (if includes_slow { self.fast.oldest() } else { 0 }, group.len());
+        let before = if includes_slow { self.fast.oldest() } else { 0 };
+        let fast_len = group.len();
         let mut takes_any = bytes == 0 || self.is_slow_overdue;
         while let Some((number, queued)) =
             self.slow.pop_if(|number, size| number < before && (takes_any || bytes + size <= limit))

@@ -65,7 +65,8 @@ impl<'a> Scan<'a> {
         // The caller has the other half of the budget.
         let fitting = self.store.memory().recovery() / 2 / self.object_bytes.max(1);
         while (self.reads.len() as u64) < self.window.min(fitting).min(wanted).max(1) {
-            let (store, read) = (self.store, read_slot(self.store, self.session, WalSeq(self.requested)));
+            let store = self.store;
+            let read = read_slot(self.store, self.session, WalSeq(self.requested));
             self.reads.push_back(Box::pin(async move {
                 let started = store.now();
                 (read.await, store.now().saturating_sub(started))

@@ -40,7 +40,8 @@ async fn write(store: &Store, numbers: Range<u64>, size: usize) {
 
 /// Takes all groups from a new sealer and returns their stream ids.
 async fn read_groups(store: &Store, from: u64) -> (Sealer<'_>, Vec<u64>) {
-    let (mut sealer, mut ids) = (Sealer::new(store, OWNER, 7, WalFormat::Objects, WalSeq(from)), Vec::new());
+    let mut sealer = Sealer::new(store, OWNER, 7, WalFormat::Objects, WalSeq(from));
+    let mut ids = Vec::new();
     while let Some(records) = sealer.next_group().await.unwrap() {
         ids.push(records[0].stream.0);
     }

@@ -113,7 +113,8 @@ impl<'a> Sealer<'a> {
     }
 
     async fn seal_objects(&mut self, by: Session) -> Result<WalSeq, StoreError> {
-        let (store, session) = (self.store, self.log.session);
+        let store = self.store;
+        let session = self.log.session;
         let nonce = store.env().entropy.u128();
         let mut lost_races = 0;
         loop {

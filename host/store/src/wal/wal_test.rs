@@ -230,11 +230,13 @@ async fn hung_put_is_retried_before_the_append_times_out() {
 #[tokio::test(start_paused = true)]
 async fn unreachable_bucket_is_not_treated_as_slow() {
     let (refuses, faults) = bucket();
-    let (gate, late) = (Gate::default(), Faults::default());
+    let gate = Gate::default();
+    let late = Faults::default();
     let store = refuses.wrapped(|objects| late.wrap(objects));
     late.add(Op::Put, "wal/", Fault::Late(gate.clone()), 1);
     faults.add(Op::Put, "wal/", Fault::Unavailable, 1);
-    let (path, parts) = (layout::wal(N1, WalSeq(0)), [Bytes::from_static(b"x")]);
+    let path = layout::wal(N1, WalSeq(0));
+    let parts = [Bytes::from_static(b"x")];
     let (created, ()) = tokio::join!(store.create_once(&path, &parts), async {
         store.env().clock.sleep(Duration::from_secs(5)).await;
         gate.open();
@@ -438,7 +440,8 @@ async fn repeated_and_concurrent_seals_agree() {
         seal(&store, N1, NONCE, WalFormat::Objects, WalSeq(0), N2),
         seal(&sound, N1, NONCE, WalFormat::Objects, WalSeq(3), N1)
     );
-    let (one, two) = (one.expect("sealed"), two.expect("sealed"));
+    let one = one.expect("sealed");
+    let two = two.expect("sealed");
     assert_eq!((one.end, two.end), (WalSeq(40), WalSeq(40)));
     assert_eq!(
         seal(&sound, N1, NONCE, WalFormat::Objects, WalSeq(40), N2).await.expect("sealed").end,
@@ -536,7 +539,8 @@ async fn missing_object_does_not_end_the_wal() {
             submit(&wal, record(n, 0, "x")).await.await.expect("durable");
         }
         let lose = |seq| {
-            let (sound, path) = (sound.clone(), layout::wal(N1, WalSeq(seq)));
+            let sound = sound.clone();
+            let path = layout::wal(N1, WalSeq(seq));
             async move { sound.objects().delete(&path).await.expect("deleted by hand") }
         };
         for seq in &lost {
@@ -561,7 +565,8 @@ async fn missing_object_does_not_end_the_wal() {
 #[tokio::test(start_paused = true)]
 async fn writes_during_the_end_search_are_replayed() {
     let (_, sound, _) = stores();
-    let (looks, gate) = (Faults::default(), Gate::default());
+    let looks = Faults::default();
+    let gate = Gate::default();
     let slow = sound.wrapped(|objects| looks.wrap(objects));
     let wal = start(&sound, N1);
     submit(&wal, record(1, 0, "x")).await.await.expect("durable");
@@ -707,7 +712,8 @@ async fn put_next_version(store: &Store) {
 
 async fn assert_seal_rejects_version(store: &Store) {
     let result = seal(store, N1, NONCE, WalFormat::Objects, WalSeq(0), N2).await;
-    let (error, path) = (result.expect_err("unsupported version").to_string(), layout::wal(N1, WalSeq(0)));
+    let error = result.expect_err("unsupported version").to_string();
+    let path = layout::wal(N1, WalSeq(0));
     assert!(error.contains(&format!("{path}: unsupported format version 3, this build reads 2")), "{error}");
     assert_eq!(store.list(layout::wal_of(N1)).await.expect("listed"), [path]);
 }
@@ -737,7 +743,8 @@ async fn unsupported_version_that_races_the_seal_fails_it() {
 async fn unsupported_version_fails_the_replay_and_is_not_deleted() {
     let (store, backend, _) = stores();
     put_next_version(&backend).await;
-    let (form, path) = (WalFormat::Objects, layout::wal(N1, WalSeq(0)));
+    let form = WalFormat::Objects;
+    let path = layout::wal(N1, WalSeq(0));
     let log = SealedLog { session: N1, nonce: NONCE, form, from: WalSeq(0), end: WalSeq(1) };
     let first = crate::recover::try_replay(&store, &log).next().await.expect("one object");
     let error = first.expect_err("unsupported version").to_string();

@@ -214,7 +214,8 @@ impl Wal {
                 queue.records.push(queued, self.shared.settings.reorders);
             }
         }
-        let (bytes, submitted) = (queue.records.bytes(), queue.records.submitted);
+        let bytes = queue.records.bytes();
+        let submitted = queue.records.submitted;
         if queue.wake_at.take_if(|threshold| bytes >= *threshold).is_some()
             || queue.wake_at_submitted.take_if(|threshold| submitted >= *threshold).is_some()
         {
@@ -228,7 +229,9 @@ impl Wal {
     /// interval. The caller sets the timeout.
     #[doc(hidden)]
     pub async fn log_metadata(&self, bytes: Bytes, is_urgent: bool) -> Result<WalSeq, WalError> {
-        let (stream, epoch, start) = (METADATA_STREAM, StreamEpoch(0), Position(0));
+        let stream = METADATA_STREAM;
+        let epoch = StreamEpoch(0);
+        let start = Position(0);
         let record = Record { stream, epoch, start, bytes, eof: false, meta: Bytes::new() };
         let permit = self.reserve(record.size()).await?;
         let ticket = self.submit(permit, record);
@@ -355,10 +358,11 @@ pub fn is_wal_idle(wal: &Wal) -> bool {
 /// Ends the WAL if its store shows that a successor has sealed it, or is trying to. Unlike [`Wal::prove`], this
 /// proves nothing otherwise, and adds nothing to an idle WAL.
 pub async fn look_for_seal(wal: &Wal, store: &Store) {
-    let (shared, at) = (&wal.shared, wal.durable());
+    let shared = &wal.shared;
+    let at = wal.durable();
     if shared.log.check().is_none() {
-        let (notice, next) =
-            (layout::seal_notice(shared.session, shared.nonce), layout::wal(shared.session, at));
+        let notice = layout::seal_notice(shared.session, shared.nonce);
+        let next = layout::wal(shared.session, at);
         let (notice, next) = tokio::join!(biased; store.poll_object(&notice), store.poll_object(&next));
         if matches!(notice, Ok(Some(_))) {
             flusher::finish(shared, WalError::Fenced { at });

@@ -224,8 +224,8 @@ async fn serve(mut stream: Box<dyn headwater_env::Connection>, server: Arc<Mutex
         let mut body = vec![0; length];
         stream.read_exact(&mut body).await.ok()?;
         let mut first = head.split(' ');
-        let (method, path) =
-            (first.next()?.to_ascii_uppercase(), first.next()?.replace(EXPRESS_BUCKET, "bucket"));
+        let method = first.next()?.to_ascii_uppercase();
+        let path = first.next()?.replace(EXPRESS_BUCKET, "bucket");
         let authorization = header("authorization:").unwrap_or_default();
         let has_session = authorization.contains("credential=session/")
             && header("x-amz-s3session-token:") == Some("session-token");
@@ -239,7 +239,8 @@ async fn serve(mut stream: Box<dyn headwater_env::Connection>, server: Arc<Mutex
             Env::real().clock.sleep(Duration::from_millis(200)).await;
             create = false;
         }
-        let (mut stalls, mut responds) = (false, true);
+        let mut stalls = false;
+        let mut responds = true;
         let (status, extra, answer) = {
             let mut server = server.lock().expect("not poisoned");
             server.seen.push(format!("{kind} {path}"));

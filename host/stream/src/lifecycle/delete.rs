@@ -91,7 +91,8 @@ impl Inner {
             stream.change_phase(&[Phase::Releasing], Phase::Serving);
             return Ok(false);
         }
-        let (inner, stream) = (self.clone(), stream.clone());
+        let inner = self.clone();
+        let stream = stream.clone();
         let deleting = tokio::spawn(async move {
             let command = Command::DeleteStream { stream: stream.id, epoch: stream.epoch };
             let outcome = inner.settle(command).await?;
@@ -203,7 +204,8 @@ impl Inner {
     /// Deletes an expired open stream in the background.
     pub(crate) fn expire_open(self: &Arc<Self>, stream: &Arc<OpenStream>) {
         count(&self.counters.expirations);
-        let (inner, stream) = (self.clone(), stream.clone());
+        let inner = self.clone();
+        let stream = stream.clone();
         tokio::spawn(async move { inner.delete_open(&stream, DeleteReason::Expired).await });
     }
 
@@ -222,7 +224,8 @@ impl Inner {
     /// Deletes an expired stream that is not open in the background.
     pub(crate) fn expire_released(self: &Arc<Self>, stream: &Stream) {
         count(&self.counters.expirations);
-        let (inner, id) = (self.clone(), stream.id);
+        let inner = self.clone();
+        let id = stream.id;
         tokio::spawn(async move { inner.delete_expired(id).await });
     }
 

@@ -208,7 +208,8 @@ impl Inner {
             return Ok(None);
         }
         let mut body = self.bytes_in(stream.id, pieces).await?;
-        let (mut at, mut boundaries) = (from, Boundaries::default());
+        let mut at = from;
+        let mut boundaries = Boundaries::default();
         while let Some(piece) = body.next().await {
             let piece = piece?;
             match boundaries.skip(&piece, &mut count) {

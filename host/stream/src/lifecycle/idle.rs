@@ -50,7 +50,8 @@ impl Inner {
 
     /// Resolves when the session has ended or is stopping.
     pub(crate) async fn stopped(&self) {
-        let (mut ended, mut stopping) = (self.ended.subscribe(), self.stopping.subscribe());
+        let mut ended = self.ended.subscribe();
+        let mut stopping = self.stopping.subscribe();
         tokio::select! {
             biased;
             _ = ended.wait_for(|ended| *ended) => {}
@@ -72,7 +73,8 @@ impl Inner {
 
     /// The streams past their idle timeout.
     fn timed_out(&self) -> Vec<Arc<OpenStream>> {
-        let (now, mut ids) = (self.env.clock.monotonic(), BTreeSet::new());
+        let now = self.env.clock.monotonic();
+        let mut ids = BTreeSet::new();
         self.registry.for_each(|stream| {
             if stream.usage.is_idle_for(self.idle_timeout(stream), now) {
                 ids.insert(stream.id);
@@ -104,7 +106,8 @@ impl Inner {
     /// happens when an `Open` was abandoned or a checkpoint read failed. Streams not already `absent` in the
     /// previous round may still be opening and are skipped.
     async fn load_absent(self: &Arc<Self>, absent: &BTreeSet<StreamId>) -> BTreeSet<StreamId> {
-        let (view, deadline) = (self.log.view(), self.deadline());
+        let view = self.log.view();
+        let deadline = self.deadline();
         let now: BTreeSet<_> =
             view.open_in(self.session).filter(|id| self.registry.get(*id).is_none()).collect();
         for id in now.intersection(absent) {

@@ -15,7 +15,8 @@ const MAX_AGE_MS: u64 = 2_000;
 impl Inner {
     pub(crate) async fn open_ahead_loop(self: Arc<Self>) {
         let follow = async {
-            let (mut views, mut seen) = (self.log.views(), self.log.view().index());
+            let mut views = self.log.views();
+            let mut seen = self.log.view().index();
             while views.changed().await.is_ok() {
                 let view = self.log.view();
                 if view.node(self.me()).is_some_and(Node::takes_streams) {

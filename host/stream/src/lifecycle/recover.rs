@@ -105,7 +105,8 @@ impl Inner {
         }
         let _running = self.track_recovery(retired);
         let lease_end = self.env.clock.monotonic() + self.remaining_lease(&view, record);
-        let (mut replay, mut batches) = (Replay::new(&view, retired), Batch::split(self, &view, retired));
+        let mut replay = Replay::new(&view, retired);
+        let mut batches = Batch::split(self, &view, retired);
         let fencing = self.fence(record, &mut replay, &mut batches);
         let fenced = match view.wal_store(retired) {
             // There is nothing to fence or replay, so a WAL store that was switched off must not block this.
@@ -189,7 +190,8 @@ impl Inner {
         replay: &mut Replay<'_>,
         batches: &mut [Batch<'_>],
     ) -> Result<FencedWal, RecoverError> {
-        let (view, session) = (replay.view, retired.session);
+        let view = replay.view;
+        let session = retired.session;
         let store = self.stores.find_wal(view.wal_store(session)).await?;
         let is_unsealable = retired.wal == WalFormat::Files && store.kind() != Kind::File;
         let sealed = self.seal_and_replay(&store, retired, replay, batches).await;
@@ -290,7 +292,8 @@ impl Inner {
         }
         let mut remaining = prepared.len();
         let mut prepared = stream::iter(prepared).buffered(CONCURRENT_BATCHES);
-        let (mut recovery, mut failure) = (Recovery::default(), None);
+        let mut recovery = Recovery::default();
+        let mut failure = None;
         while !self.is_recovered(retired) {
             self.check_session()?;
             let Some(PreparedBatch { streams, reasons, deferred, guards }) = prepared.try_next().await?

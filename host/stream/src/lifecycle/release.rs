@@ -102,7 +102,8 @@ impl Inner {
         if !stream.change_phase(&[Phase::Serving], Phase::Flushing) {
             return Ok(false);
         }
-        let (inner, stream) = (self.clone(), stream.clone());
+        let inner = self.clone();
+        let stream = stream.clone();
         let releasing = tokio::spawn(async move { inner.flush_and_release(&stream, reason).await });
         match releasing.await {
             Ok(result) => result.map(|()| true),
@@ -247,7 +248,8 @@ impl Inner {
         }
         self.barrier().await?;
         // Rescan, because requests may have arrived during the barrier.
-        let (inner, streams) = (self.clone(), self.least_recently_used(batch_size));
+        let inner = self.clone();
+        let streams = self.least_recently_used(batch_size);
         let releasing = tokio::spawn(async move {
             let released = inner.release_all(streams).await;
             add(&inner.counters.room_closes, released as u64);

@@ -80,7 +80,8 @@ impl Fixture {
     }
 
     fn close(&mut self, node: u64) {
-        let (stream, epoch) = (self.id, StreamEpoch(1));
+        let stream = self.id;
+        let epoch = StreamEpoch(1);
         self.apply(node, 100, Command::Close { stream, epoch, end: Position(0), touched_ms: 1 });
     }
 
@@ -100,7 +101,9 @@ impl Fixture {
     }
 
     fn activate(&mut self, component: &'static [u8]) {
-        let (name, version, needs) = ("p".into(), "1".into(), Needs::default());
+        let name = "p".into();
+        let version = "1".into();
+        let needs = Needs::default();
         self.apply(3, 100, Command::PutPolicy { name, version, needs, component: component.into() });
         self.apply(3, 100, Command::ActivatePolicy { policy: sha256(component), after: None });
     }
@@ -249,7 +252,9 @@ fn an_enforced_policy_prevents_revival_without_candidates() {
     for node in (1..=3).map(NodeId) {
         fixture.apply(1, 100, Command::SetNode { node, slots: Some(0), labels: None, draining: None });
     }
-    let (name, version, needs) = ("p".into(), "1".into(), Needs::default());
+    let name = "p".into();
+    let version = "1".into();
+    let needs = Needs::default();
     fixture.apply(1, 100, Command::PutPolicy { name, version, needs, component: "p".into() });
     for can_refuse in [false, true] {
         let settings = decision::Settings { can_refuse, ..Default::default() };

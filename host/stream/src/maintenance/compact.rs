@@ -57,7 +57,8 @@ impl Inner {
                 continue;
             }
             let pieces: Vec<_> = merges.iter().flat_map(Merge::pieces).collect();
-            let (inner, read) = (self.clone(), self.read_batch(pieces).await);
+            let inner = self.clone();
+            let read = self.read_batch(pieces).await;
             let outputs = self.env.blocking(move || inner.concatenate(&merges, read)).await;
             stream::iter(outputs).for_each_concurrent(CONCURRENCY, |output| self.replace(output)).await;
         }
@@ -65,8 +66,11 @@ impl Inner {
 
     /// Takes streams until a batch is full. Further merges of the last stream wait for the next pass.
     fn plan_merges(&self, streams: &mut impl Iterator<Item = Arc<OpenStream>>) -> Vec<Merge> {
-        let (view, now_ms, mut swept) = (self.log.view(), self.earliest_ms(), 0);
-        let (mut merges, mut capacity) = (Vec::new(), BatchCapacity::new(self.stores.main.memory()));
+        let view = self.log.view();
+        let now_ms = self.earliest_ms();
+        let mut swept = 0;
+        let mut merges = Vec::new();
+        let mut capacity = BatchCapacity::new(self.stores.main.memory());
         for stream in streams {
             let Some((committed, now_ms)) = view.stream(stream.id).zip(now_ms) else { continue };
             if stream.published().phase != Phase::Serving {
@@ -93,7 +97,8 @@ impl Inner {
         let per_object = if self.log.view().version() >= V15 { usize::MAX } else { 1 };
         let mut read = read.into_iter();
         let outputs = merges.chunks(per_object).filter_map(|merges| {
-            let (mut writer, mut replaced) = (Writer::new(0), Vec::new());
+            let mut writer = Writer::new(0);
+            let mut replaced = Vec::new();
             for merge @ Merge { stream, runs } in merges {
                 let Some((bytes, times)) = merge.join(read.by_ref().take(runs.len()).collect()) else {
                     continue;

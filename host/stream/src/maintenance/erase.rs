@@ -132,7 +132,8 @@ impl Eraser<'_> {
     pub fn rewrite(&mut self) -> BoxFuture<'_, Result<(), EraseError>> {
         Box::pin(async {
             let mut lost = BTreeSet::new();
-            let (mut unread, mut idle_rounds) = (Unread { lost: &mut lost, skipped: BTreeSet::new() }, 0);
+            let mut unread = Unread { lost: &mut lost, skipped: BTreeSet::new() };
+            let mut idle_rounds = 0;
             while idle_rounds < MAX_IDLE_ROUNDS {
                 // Otherwise these runs would keep their objects.
                 while self.inner.drop_runs().await? {}
@@ -157,7 +158,8 @@ impl Eraser<'_> {
     /// Checks and rewrites the objects that the current view refers to. Stops at the first unavailable index.
     async fn round(&mut self, unread: &mut Unread<'_>) -> Result<Round, EraseError> {
         let view = self.inner.log.view();
-        let (earlier, current) = (self.deleted.clone(), view.clone());
+        let earlier = self.deleted.clone();
+        let current = view.clone();
         let count = move || {
             let unchecked: usize = pages(&current).map(|page| page.objects.len()).sum();
             (deleted::with_trimmed_runs(&earlier, &current), unchecked)
@@ -202,7 +204,8 @@ impl Eraser<'_> {
         for (object, index) in self.inner.read_indexes(objects).await {
             sources.push(Source { object, index: index?, owner: round.trimmed.get(&object).copied() });
         }
-        let (earlier, view) = (self.deleted.clone(), round.view.clone());
+        let earlier = self.deleted.clone();
+        let view = round.view.clone();
         let findings = self.inner.env.blocking(move || Findings::of(&earlier, &view, sources)).await;
         let Findings { mut affected, clean, checked } = findings;
         if round.view.version() < V18 {
@@ -249,7 +252,8 @@ impl Eraser<'_> {
 
 /// The unchecked objects of a view, each once and in order.
 fn pages(view: &View) -> impl Iterator<Item = Page> + Send {
-    let (mut ranges, mut last) = (view.unchecked().peekable(), None);
+    let mut ranges = view.unchecked().peekable();
+    let mut last = None;
     std::iter::from_fn(move || {
         let mut page = Page::default();
         while page.objects.len() < PAGE_SIZE

@@ -29,7 +29,8 @@ pub(super) struct Source {
 
 /// Returns the live pieces of `sources`, grouped by object so that each is read once.
 pub(super) fn live_pieces(view: &View, sources: &[Source]) -> Vec<LivePiece> {
-    let (mut found, mut unexplained) = (BTreeMap::new(), BTreeSet::new());
+    let mut found = BTreeMap::new();
+    let mut unexplained = BTreeSet::new();
     // The runs that are waiting to be dropped are references too, but no index leads to them.
     let is_dropping = view.with_runs_to_drop().next().is_some();
     for source in sources {

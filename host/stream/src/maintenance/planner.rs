@@ -211,7 +211,8 @@ mod tests {
                 device.compact(end);
             }
         }
-        let (old_bytes, old_rewritten) = (device.stream().end.0, device.rewritten);
+        let old_bytes = device.stream().end.0;
+        let old_rewritten = device.rewritten;
         device.write(364 * DAY..365 * DAY);
         assert!(device.stream().runs.len() <= 600, "{} runs", device.stream().runs.len());
         assert!(old_rewritten <= 2 * old_bytes, "a whole window is rewritten twice");

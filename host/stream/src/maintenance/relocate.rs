@@ -175,7 +175,8 @@ impl Inner {
     /// Takes a batch from the end of `live`, and orders it by stream for compaction.
     fn next_relocation(&self, live: &mut Vec<LivePiece>) -> Vec<LivePiece> {
         let view = self.log.view();
-        let (mut batch, mut capacity) = (Vec::new(), BatchCapacity::new(self.stores.main.memory()));
+        let mut batch = Vec::new();
+        let mut capacity = BatchCapacity::new(self.stores.main.memory());
         while !capacity.is_full()
             && let Some(it) = live.pop()
         {
@@ -199,7 +200,8 @@ impl Inner {
         unread: &mut Unread<'_>,
     ) -> Result<bool, StreamError> {
         let read = self.read_bytes(live.iter().map(|it| (it.stream, it.piece)).collect()).await;
-        let (view, mut outputs) = (self.log.view(), BTreeMap::new());
+        let view = self.log.view();
+        let mut outputs = BTreeMap::new();
         for (it, read) in live.iter().zip(read) {
             let source = it.piece.object();
             let bytes = match read {
@@ -225,7 +227,8 @@ impl Inner {
                 copied.push(it);
             }
         }
-        let (mut objects, mut moves) = (Vec::new(), Vec::new());
+        let mut objects = Vec::new();
+        let mut moves = Vec::new();
         for (writer, copied) in outputs.into_values() {
             let object = writer.finish(&self.keys);
             moves.extend(copied.iter().zip(&object.runs).filter_map(|(it, to)| moved(it, to)));

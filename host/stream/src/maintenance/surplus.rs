@@ -18,7 +18,9 @@ pub(super) struct Surplus {
 
 /// Searches the trimmed and deleted sources, beginning at `from`.
 pub(super) fn search(view: &View, from: StreamId) -> Surplus {
-    let (mut pieces, mut next, mut visits) = (Vec::new(), from, 0);
+    let mut pieces = Vec::new();
+    let mut next = from;
+    let mut visits = 0;
     while let Some(id) = view.next_trimmed_source(next) {
         if visits >= MAX_VISITS {
             return Surplus { pieces, next };

@@ -30,7 +30,8 @@ impl Inner {
             deletes.spawn(async move { inner.propose(command).await });
         }
         let proposed = deletes.len();
-        let (mut deleted, mut failed) = (0, None);
+        let mut deleted = 0;
+        let mut failed = None;
         while let Some(done) = deletes.join_next().await {
             match done {
                 Ok(Ok(Outcome::Applied(_) | Outcome::Redundant(_))) => deleted += 1,

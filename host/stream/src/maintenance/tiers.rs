@@ -37,7 +37,9 @@ pub fn merge_sets(runs: &[Run], largest: u64, is_final: bool) -> impl Iterator<I
 fn choose_whole(runs: &[Run], largest: u64) -> Option<Range<usize>> {
     let mut from = 0;
     while from < runs.len() {
-        let (mut count, mut bytes, mut biggest) = (0, 0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut biggest = 0;
         for run in &runs[from..] {
             if bytes + run.bytes() > largest {
                 break;
@@ -60,7 +62,8 @@ fn choose(runs: &[Run], largest: u64, is_final: bool) -> Option<Range<usize>> {
     while class <= largest {
         let is_small = class <= SMALLEST_CLASS * CLASS_RATIO;
         let min_runs = if is_final && is_small { MIN_FINAL_RUNS } else { MIN_RUNS };
-        let (mut from, mut bytes) = (0, 0);
+        let mut from = 0;
+        let mut bytes = 0;
         for (i, run) in runs.iter().enumerate() {
             if run.bytes() >= class || bytes + run.bytes() > largest {
                 if should_merge(&runs[from..i], bytes, min_runs) {
@@ -128,7 +131,8 @@ mod tests {
 
     #[test]
     fn an_ended_window_is_merged_whole_unless_its_stream_is_fast() {
-        let (kb, mb) = (1 << 10, 1 << 20);
+        let kb = 1 << 10;
+        let mb = 1 << 20;
         let sets = |lens: &[u64]| Vec::from_iter(merge_sets(&runs(lens), 4 * mb, true).map(<[Run]>::len));
         assert_eq!(sets(&[110 * kb, 110 * kb, 7 * kb, 400]), [4]);
         assert_eq!(sets(&[300 * kb; 3]), [0; 0], "the next window will hold more");

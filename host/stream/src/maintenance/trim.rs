@@ -117,11 +117,13 @@ impl Inner {
             *self.trim_pass.lock() = TrimPass::default();
             return Ok(0);
         }
-        let (inner, mut trims) = (self.clone(), JoinSet::new());
+        let inner = self.clone();
+        let mut trims = JoinSet::new();
         for overdue in self.env.blocking(move || inner.next_batch(&view, now)).await {
             trims.spawn(self.clone().trim_to_limits(overdue));
         }
-        let (proposed, mut failed) = (trims.len(), None);
+        let proposed = trims.len();
+        let mut failed = None;
         while let Some(done) = trims.join_next().await {
             match done {
                 Ok(Ok(Some(Outcome::Applied(_)))) => count(&self.counters.trims),
@@ -140,7 +142,8 @@ impl Inner {
         let TrimPass { cursor, searched } = &mut *self.trim_pass.lock();
         let mut usage = BTreeMap::new();
         let mut check = |id: StreamId| {
-            let (stream, retention) = (view.peek_stream(id)?, view.retention(id));
+            let stream = view.peek_stream(id)?;
+            let retention = view.retention(id);
             let whole_runs = view.first_kept(&stream, retention, now_ms);
             let first_kept = retention.bytes.map(|bytes| Position(stream.end.0.saturating_sub(bytes)));
             let first_kept = first_kept.filter(|first| {

@@ -73,7 +73,8 @@ fn parts<'a>(
     end: Position,
 ) -> Option<Vec<(&'a Stream, Position)>> {
     let mut parts = Vec::new();
-    let (mut part, mut to) = (stream, end.min(stream.end));
+    let mut part = stream;
+    let mut to = end.min(stream.end);
     while position < to {
         // Trimmed ranges remain available if a fork needs them.
         let begin = part.fork.map_or(Position(0), |fork| fork.at);

@@ -105,7 +105,8 @@ impl Inner {
                 }
                 Phase::Serving | Phase::Flushing => {}
             }
-            let (left, at) = (self.remaining(deadline), ReadFrom::At(from));
+            let left = self.remaining(deadline);
+            let at = ReadFrom::At(from);
             match Box::pin(self.env.timeout(left, self.read_open(in_use, at, NOWHERE, limit, deadline))).await
             {
                 Some(Ok(read)) => return Ok(read),

@@ -144,7 +144,8 @@ impl Streams {
         // The last byte belongs to the last message, whether or not it is a separator.
         let mut at = range.end.0.saturating_sub(1);
         let floor = range.start.0.max(at.saturating_sub(MAX_TAIL as u64));
-        let (mut found, mut window) = (0, count.saturating_mul(BYTES_PER_MESSAGE));
+        let mut found = 0;
+        let mut window = count.saturating_mul(BYTES_PER_MESSAGE);
         while at > floor {
             window = window.min(MAX_WINDOW).min(at - floor);
             let reservation = self.inner.cache.memory().try_reserve(window, 0);

@@ -46,7 +46,8 @@ impl Inner {
 
     /// Returns `None` if `at` was evicted.
     fn next_chunk(&self, stream: &OpenStream, at: Position, to: Position) -> Option<Bytes> {
-        let (memory, len) = (self.cache.memory(), LARGE_CHUNK_SIZE.min(to.0 - at.0));
+        let memory = self.cache.memory();
+        let len = LARGE_CHUNK_SIZE.min(to.0 - at.0);
         let (record, offset) = stream.bytes.record_at(at)?;
         // A slice pins its whole record.
         if record.len() as u64 >= CHUNK_SIZE

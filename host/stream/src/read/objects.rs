@@ -61,7 +61,8 @@ impl RangeReader {
 
     /// Returns `None` if the remaining bytes were trimmed or deleted.
     fn current_pieces(&self) -> Option<Vec<Piece>> {
-        let (view, Range { start, end }) = (self.log.view(), self.remaining.clone());
+        let view = self.log.view();
+        let Range { start, end } = self.remaining.clone();
         let pieces = chain::pieces(&view, view.stream(self.id)?, start, end, u64::MAX)?;
         (pieces.last()?.to == end).then_some(pieces)
     }
@@ -89,7 +90,8 @@ impl Inner {
     ) -> Result<Body, AttemptError> {
         count(&self.counters.object_reads);
         let empty = || StreamError::Store("unexpected empty run".into());
-        let (from, to) = (pieces.first().ok_or_else(empty)?.from, pieces.last().ok_or_else(empty)?.to);
+        let from = pieces.first().ok_or_else(empty)?.from;
+        let to = pieces.last().ok_or_else(empty)?.to;
         let mut reader = RangeReader {
             log: self.log.clone(),
             cache: self.cache.clone(),

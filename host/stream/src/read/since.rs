@@ -65,7 +65,8 @@ impl Inner {
     ) -> Result<Option<Position>, AttemptError> {
         let mut at = stream.start;
         loop {
-            let (scanned_view, scanned) = (view.clone(), stream.clone());
+            let scanned_view = view.clone();
+            let scanned = stream.clone();
             let scan = move || chain::first_written_since(&scanned_view, &scanned, at, second);
             let first = self.env.blocking(scan).await.ok_or(AttemptError::Retry)?;
             let mut pieces =

@@ -25,7 +25,8 @@ async fn write(cluster: &Cluster, process: &Process, id: StreamId, count: u64, i
 #[track_caller]
 fn assert_timely(cluster: &Cluster, id: StreamId, times: &[u64]) {
     let view = cluster.view();
-    let (stream, retention) = (view.stream(id).unwrap(), view.retention(id));
+    let stream = view.stream(id).unwrap();
+    let retention = view.retention(id);
     let age_ms = retention.age.unwrap() * 1000;
     let start_at = |now_ms| view.first_kept(stream, retention, now_ms).unwrap_or_default().0;
     for (position, time) in (0..).zip(times) {

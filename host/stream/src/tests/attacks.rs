@@ -214,7 +214,8 @@ async fn unreadable_checkpoint_blocks_no_other_stream() {
     let cluster = Cluster::new();
     let one = cluster.start(1, 100, options(), Crash::never());
     let producer = |seq| Append { producer: Some(Producer { id: "p".into(), epoch: 0, seq }), ..text("x") };
-    let (a, b) = (one.new_stream("/a", "").await, one.new_stream("/b", "").await);
+    let a = one.new_stream("/a", "").await;
+    let b = one.new_stream("/b", "").await;
     for id in [a, b] {
         one.streams.append(id, producer(0)).await.expect("taken");
         one.streams.close(id).await.expect("closed");

@@ -11,7 +11,8 @@ const PASS: Duration = Duration::from_secs(30);
 
 async fn start(cluster: &Arc<Cluster>, streams: usize) -> (Process, Vec<StreamId>) {
     let options = Options { tail_bytes: 0, compact_every: PASS, ..options() };
-    let (p, mut ids) = (cluster.start(1, 100, options, Crash::never()), Vec::new());
+    let p = cluster.start(1, 100, options, Crash::never());
+    let mut ids = Vec::new();
     for n in 0..streams {
         ids.push(p.new_stream(&format!("/{n}"), "").await);
     }

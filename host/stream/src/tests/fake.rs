@@ -428,9 +428,11 @@ impl ObjectStore for Mortal {
         &self,
         paths: BoxStream<'static, object_store::Result<Path>>,
     ) -> BoxStream<'static, object_store::Result<Path>> {
-        let (inner, crash) = (self.inner.clone(), self.crash.clone());
+        let inner = self.inner.clone();
+        let crash = self.crash.clone();
         let deleted = paths.then(move |path| {
-            let (inner, crash) = (inner.clone(), crash.clone());
+            let inner = inner.clone();
+            let crash = crash.clone();
             async move {
                 let path = path?;
                 let one = futures_util::stream::iter([Ok(path.clone())]).boxed();

@@ -225,7 +225,9 @@ async fn sub_offsets_count_json_messages_or_bytes() {
     let source = new(&p, json("/j", "{\"a\":[1,2]},\n\"x,\\\",y\",")).await;
     let append = Append { content_type: Some("application/json".into()), ..text("3,\n4,") };
     p.streams.append(source.id, append).await.expect("taken");
-    let (first, second, tail) = (ReadFrom::Start, ReadFrom::At(Position(22)), Position(27));
+    let first = ReadFrom::Start;
+    let second = ReadFrom::At(Position(22));
+    let tail = Position(27);
     for (number, (from, n, end)) in
         [(first, 1, 12), (first, 2, 22), (second, 1, 24), (second, 2, 27)].into_iter().enumerate()
     {

@@ -34,7 +34,8 @@ struct Simulation {
 }
 
 fn start(cluster: &Arc<Cluster>, node: u64) -> Process {
-    let (commit_age, compact_every) = (Duration::from_secs(1), Duration::from_secs(5));
+    let commit_age = Duration::from_secs(1);
+    let compact_every = Duration::from_secs(5);
     let options =
         Options { commit_age, compact_every, run_bytes: 256 << 10, tail_bytes: 8 << 10, ..options() };
     cluster.start(node, 100, options, Crash::never())
@@ -43,7 +44,8 @@ fn start(cluster: &Arc<Cluster>, node: u64) -> Process {
 impl Simulation {
     async fn new(seed: u64) -> Simulation {
         let cluster = Cluster::latest();
-        let (random, process) = (World::new(seed).env("test"), start(&cluster, 1));
+        let random = World::new(seed).env("test");
+        let process = start(&cluster, 1);
         let content_type = if seed % 3 == 2 { TEXT } else { JSON };
         let create = Create { content_type: content_type.into(), ..create("/0", "") };
         let Ok(Created::New(info)) = process.create(create).await else { panic!("not created") };
@@ -130,7 +132,8 @@ impl Simulation {
 
     async fn fork(&mut self, index: usize) {
         let mut model = self.models[index].clone();
-        let (at, name) = (self.boundary(&model), format!("/{}", self.models.len()));
+        let at = self.boundary(&model);
+        let name = format!("/{}", self.models.len());
         let fork = forked(&name, &model.name, ReadFrom::At(Position(at as u64)));
         let created = self.process.create(Create { content_type: model.content_type.into(), ..fork }).await;
         let Ok(Created::New(info)) = created else { panic!("{created:?}") };
@@ -216,10 +219,12 @@ impl Simulation {
 
     /// Reads a selection as a client does, checks its bytes and returns its start.
     async fn read(&self, model: &Model, mut selection: Selection, end: usize) -> usize {
-        let (limit, mut data) = (self.pick(&[1_000, u64::MAX, u64::MAX]), String::new());
+        let limit = self.pick(&[1_000, u64::MAX, u64::MAX]);
+        let mut data = String::new();
         loop {
             let read = self.process.streams.read_history(model.id, selection, limit).await.unwrap();
-            let (next, up_to_date) = (read.next, read.up_to_date);
+            let next = read.next;
+            let up_to_date = read.up_to_date;
             assert_eq!(read.eof, model.is_closed && next.0 == model.data.len() as u64);
             assert_eq!(up_to_date, next.0 == end as u64);
             data += &bytes_of(read).await.unwrap();

@@ -57,7 +57,8 @@ async fn initial_body_is_readable_without_opening() {
 #[tokio::test(start_paused = true)]
 async fn commits_write_objects_and_trim_the_wal() {
     let (cluster, p) = with(Options { commit_age: Duration::from_millis(100), ..options() });
-    let (a, b) = (p.new_stream("/a", "").await, p.new_stream("/b", "").await);
+    let a = p.new_stream("/a", "").await;
+    let b = p.new_stream("/b", "").await;
     for i in 0..10 {
         p.put(a, &format!("a{i}")).await;
         p.put(b, &format!("b{i}")).await;
@@ -210,7 +211,8 @@ async fn reads_end_at_append_boundaries() {
 #[tokio::test(start_paused = true)]
 async fn deletion_frees_the_name() {
     let (_, p) = one();
-    let (open, closed) = (p.new_stream("/open", "").await, p.new_stream("/closed", "x").await);
+    let open = p.new_stream("/open", "").await;
+    let closed = p.new_stream("/closed", "x").await;
     p.put(open, "bytes").await;
     let waiting = tokio::spawn({
         let streams = p.streams.clone();
@@ -484,8 +486,9 @@ async fn eviction_scans_run_one_at_a_time() {
 #[tokio::test(start_paused = true)]
 async fn slow_release_does_not_block_eviction() {
     let (_, p) = with(Options { max_open: 2, ..options() });
-    let (slow, idle, new) =
-        (p.new_stream("/slow", "").await, p.new_stream("/idle", "").await, p.new_stream("/new", "").await);
+    let slow = p.new_stream("/slow", "").await;
+    let idle = p.new_stream("/idle", "").await;
+    let new = p.new_stream("/new", "").await;
     p.crash.no_data.store(true, Ordering::SeqCst);
     p.put(slow, "it has to be committed first").await;
     p.streams.open(idle).await.expect("opens");
@@ -497,7 +500,8 @@ async fn slow_release_does_not_block_eviction() {
 #[tokio::test(start_paused = true)]
 async fn open_streams_work_without_a_quorum() {
     let (_, p) = one();
-    let (open, closed) = (p.new_stream("/open", "").await, p.new_stream("/closed", "x").await);
+    let open = p.new_stream("/open", "").await;
+    let closed = p.new_stream("/closed", "x").await;
     p.put(open, "a").await;
     p.log.quorum.store(false, Ordering::SeqCst);
     p.put(open, "b").await;
@@ -519,8 +523,9 @@ async fn open_streams_work_without_a_quorum() {
 #[tokio::test(start_paused = true)]
 async fn no_stream_is_released_without_a_quorum() {
     let (_, p) = with(Options { idle_close: Duration::from_secs(1), max_open: 2, ..options() });
-    let (a, b, c) =
-        (p.new_stream("/a", "").await, p.new_stream("/b", "").await, p.new_stream("/c", "").await);
+    let a = p.new_stream("/a", "").await;
+    let b = p.new_stream("/b", "").await;
+    let c = p.new_stream("/c", "").await;
     p.put(a, "1").await;
     p.put(b, "1").await;
     p.streams.place(c).await.expect("it has an owner");
@@ -678,7 +683,8 @@ async fn reordered_producer_requests_wait_their_turn() {
     for epoch in 0..2 {
         let mut all = Vec::new();
         for seq in (0..5).rev() {
-            let (streams, append) = (p.streams.clone(), by(epoch, seq));
+            let streams = p.streams.clone();
+            let append = by(epoch, seq);
             all.push(tokio::spawn(async move { streams.append(id, append).await }));
             super::pause(Duration::from_millis(10)).await;
         }
@@ -725,7 +731,8 @@ async fn busy_stream_does_not_starve_other_commits() {
     // Each record is a run of its own.
     let (cluster, p) = with(Options { run_bytes: 1, ..options() });
     let busy = p.new_stream("/busy", "").await;
-    let (other, leaves) = (p.new_stream("/other", "").await, p.new_stream("/leaves", "").await);
+    let other = p.new_stream("/other", "").await;
+    let leaves = p.new_stream("/leaves", "").await;
     p.put(other, "old").await;
     let appends = (0..2_000).map(|_| p.streams.append(busy, text("busy")));
     for append in futures_util::future::join_all(appends).await {

@@ -13,7 +13,8 @@ async fn log_of_the_first(cluster: &Cluster) -> Vec<String> {
 /// A process that crashed with `a0a1` in one stream and `b0b1` in another, one WAL object per append.
 async fn two_streams_in_a_dead_log(cluster: &Arc<Cluster>) -> (Process, StreamId, StreamId, Vec<String>) {
     let one = cluster.start(1, 100, options(), Crash::never());
-    let (a, b) = (one.new_stream("/a", "").await, one.new_stream("/b", "").await);
+    let a = one.new_stream("/a", "").await;
+    let b = one.new_stream("/b", "").await;
     for (id, word) in [(a, "a0"), (a, "a1"), (b, "b0"), (b, "b1")] {
         one.put(id, word).await;
     }
@@ -219,7 +220,8 @@ async fn session_end_wakes_all_waiters() {
 async fn a_restarted_node_recovers_its_own_streams() {
     let cluster = Cluster::new();
     let first = cluster.start(1, 100, options(), Crash::never());
-    let (a, b) = (first.new_stream("/a", "").await, first.new_stream("/b", "head").await);
+    let a = first.new_stream("/a", "").await;
+    let b = first.new_stream("/b", "head").await;
     let producer = |seq| Append { producer: Some(Producer { id: "p".into(), epoch: 3, seq }), ..text("p") };
     for seq in 0..3 {
         first.streams.append(a, producer(seq)).await.expect("taken");
@@ -290,7 +292,8 @@ async fn recovery_uploads_before_reading_all_streams() {
     let cluster = Cluster::new();
     let one = cluster.start(1, 100, options(), Crash::never());
     let with = |seq: String| Append { seq: Some(seq), ..text("x") };
-    let (a, b) = (one.new_stream("/a", "").await, one.new_stream("/b", "").await);
+    let a = one.new_stream("/a", "").await;
+    let b = one.new_stream("/b", "").await;
     one.streams.append(b, with("1".into())).await.expect("taken");
     one.streams.close(b).await.expect("closed");
     one.streams.append(b, with("2".into())).await.expect("taken");
@@ -341,7 +344,8 @@ async fn recovery_reads_checkpoints_concurrently() {
 async fn partial_recovery_keeps_records_of_open_streams() {
     let cluster = Cluster::new();
     let one = cluster.start(1, 100, options(), Crash::never());
-    let (a, b) = (one.new_stream("/a", "").await, one.new_stream("/b", "").await);
+    let a = one.new_stream("/a", "").await;
+    let b = one.new_stream("/b", "").await;
     one.put(a, "a").await;
     one.put(b, "b").await;
     one.crash.now();
@@ -363,7 +367,8 @@ async fn first_page(p: &Process, id: StreamId) -> String {
 async fn lost_wal_object_damages_only_its_streams() {
     let cluster = Cluster::new();
     let one = cluster.start(1, 100, options(), Crash::never());
-    let (a, b) = (one.new_stream("/a", "").await, one.new_stream("/b", "").await);
+    let a = one.new_stream("/a", "").await;
+    let b = one.new_stream("/b", "").await;
     for (id, word) in [(a, "a0"), (b, "b0"), (a, "a1"), (b, "b1"), (a, "a2"), (b, "b2")] {
         one.put(id, word).await;
     }
@@ -538,7 +543,8 @@ async fn intact_records_of_a_damaged_wal_object_are_recovered() {
 async fn lost_last_wal_object_makes_every_stream_suspect() {
     let cluster = Cluster::new();
     let one = cluster.start(1, 100, options(), Crash::never());
-    let (a, b) = (one.new_stream("/a", "").await, one.new_stream("/b", "").await);
+    let a = one.new_stream("/a", "").await;
+    let b = one.new_stream("/b", "").await;
     one.put(b, "b0").await;
     one.put(a, "a0").await;
     one.crash.now();

@@ -84,7 +84,8 @@ async fn all(streams: &Streams, id: StreamId) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn streams_work_on_a_real_raft_log() {
-    let (world, objects) = (World::new(7), Arc::new(InMemory::new()));
+    let world = World::new(7);
+    let objects = Arc::new(InMemory::new());
     let node = start(&world, &objects).await;
     let Ok(Created::New(info)) = node.streams.create(create("/a", "head")).await else { panic!() };
     for i in 0..20 {
@@ -105,7 +106,8 @@ async fn streams_work_on_a_real_raft_log() {
 /// Repeated power loss during appends, with a restart each time.
 #[tokio::test(start_paused = true)]
 async fn power_loss_keeps_acknowledged_appends() {
-    let (world, objects) = (World::new(8), Arc::new(InMemory::new()));
+    let world = World::new(8);
+    let objects = Arc::new(InMemory::new());
     let mut node = start(&world, &objects).await;
     let mut ids = Vec::new();
     for i in 0..4 {
@@ -118,7 +120,8 @@ async fn power_loss_keeps_acknowledged_appends() {
     for round in 0..6u64 {
         let mut writers = tokio::task::JoinSet::new();
         for (i, id) in ids.iter().copied().enumerate() {
-            let (streams, acknowledged) = (node.streams.clone(), acknowledged.clone());
+            let streams = node.streams.clone();
+            let acknowledged = acknowledged.clone();
             writers.spawn(async move {
                 for n in 0.. {
                     let word = format!("<{round}-{i}-{n}>");

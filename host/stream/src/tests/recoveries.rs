@@ -94,7 +94,8 @@ async fn a_corrupt_checkpoint_does_not_damage_its_neighbours() {
 async fn a_wal_larger_than_the_budget_is_uploaded_while_it_is_read() {
     let cluster = Cluster::new();
     let owner = cluster.start(1, 100, options(), Crash::never());
-    let (closed, long) = (owner.new_stream("/closed", "").await, owner.new_stream("/long", "").await);
+    let closed = owner.new_stream("/closed", "").await;
+    let long = owner.new_stream("/long", "").await;
     owner.streams.open(long).await.unwrap();
     owner.streams.append(closed, Append { eof: true, ..produced(0, "early") }).await.unwrap();
     owner.log.quorum.store(false, SeqCst);

@@ -40,7 +40,8 @@ async fn times_survive_commits_compaction_and_forks() {
     let id = p.new_stream("/s", "").await;
     let mut times = write(&cluster, &p, id, 50).await;
     assert_found(&p, id, &times).await;
-    let (fork, mut fork_times) = (p.new_fork("/f", "/s").await, times.clone());
+    let fork = p.new_fork("/f", "/s").await;
+    let mut fork_times = times.clone();
     times.extend(write(&cluster, &p, id, 150).await);
     fork_times.extend(write(&cluster, &p, fork, 10).await);
     assert!(first_run(&cluster, id).end > Position(50), "the fork point is inside a merged run");
@@ -67,7 +68,8 @@ async fn times_survive_recovery() {
 async fn times_survive_relocation() {
     let cluster = Cluster::latest();
     let p = cluster.start(1, 100, options(), Crash::never());
-    let (id, bulk) = (p.new_stream("/s", "").await, p.new_stream("/bulk", "").await);
+    let id = p.new_stream("/s", "").await;
+    let bulk = p.new_stream("/bulk", "").await;
     let times = write(&cluster, &p, id, 20).await;
     p.put(bulk, &"x".repeat(1 << 20)).await;
     p.streams.close(id).await.unwrap();

@@ -47,7 +47,8 @@ async fn a_deleted_source_shrinks_with_its_forks() {
     let cluster = Cluster::latest();
     let p = start(&cluster);
     let source = p.new_stream("/source", TEXT).await;
-    let (short, long) = (fork(&p, "/short", "/source", 6).await, fork(&p, "/long", "/source", 25).await);
+    let short = fork(&p, "/short", "/source", 6).await;
+    let long = fork(&p, "/long", "/source", 25).await;
     assert_eq!(cut(&cluster, &p).await, 26);
     p.streams.delete(source).await.unwrap();
     assert_eq!(cut(&cluster, &p).await, 25);
@@ -66,7 +67,8 @@ async fn forks_of_deleted_forks_keep_their_part_of_each_source() {
     let root = p.new_stream("/root", TEXT).await;
     let middle = fork(&p, "/middle", "/root", 6).await;
     p.put(middle, "0123456789").await;
-    let (early, late) = (fork(&p, "/early", "/middle", 2).await, fork(&p, "/late", "/middle", 9).await);
+    let early = fork(&p, "/early", "/middle", 2).await;
+    let late = fork(&p, "/late", "/middle", 9).await;
     for id in [root, middle] {
         p.streams.delete(id).await.unwrap();
     }
@@ -93,7 +95,8 @@ async fn a_trimmed_source_is_cut_but_not_for_each_small_trim() {
 #[tokio::test(start_paused = true)]
 async fn a_pass_is_bounded_and_skips_other_streams() {
     let cluster = Cluster::latest();
-    let (p, count) = (start(&cluster), MAX_VISITS as u64);
+    let p = start(&cluster);
+    let count = MAX_VISITS as u64;
     for n in 0..count {
         trim(&p, p.new_stream(&format!("/trimmed/{n}"), TEXT).await, 25);
         let name = format!("/source/{n}");
@@ -110,7 +113,8 @@ async fn a_pass_is_bounded_and_skips_other_streams() {
 #[tokio::test(start_paused = true)]
 async fn a_damaged_run_stays_and_does_not_stop_the_others() {
     let cluster = Cluster::latest();
-    let (p, mut runs) = (start(&cluster), Vec::new());
+    let p = start(&cluster);
+    let mut runs = Vec::new();
     for name in ["/damaged", "/intact"] {
         let source = p.new_stream(name, TEXT).await;
         fork(&p, &format!("{name}/fork"), name, 6).await;

@@ -99,7 +99,8 @@ pub struct Meter {
 impl Meter {
     /// The rates at the last sample, and what was appended since.
     pub fn read(&self, (appends, bytes): (u64, u64)) -> (Flow, Counts) {
-        let (appends, bytes) = (appends.saturating_sub(self.totals.0), bytes.saturating_sub(self.totals.1));
+        let appends = appends.saturating_sub(self.totals.0);
+        let bytes = bytes.saturating_sub(self.totals.1);
         (self.flow, Counts { appends, bytes, reads: 0 })
     }
 
@@ -118,7 +119,8 @@ mod tests {
 
     /// The append rate after each interval of this many milliseconds and appends.
     fn rates(intervals: impl Iterator<Item = (u64, u64)>) -> Vec<f32> {
-        let (mut meter, mut total) = (Meter::default(), 0);
+        let mut meter = Meter::default();
+        let mut total = 0;
         let sample = |(millis, appends)| {
             total += appends;
             meter.sample((total, 0), Interval::new(Duration::from_millis(millis)));

@@ -87,7 +87,8 @@ impl Inner {
         dirty: &mut VecDeque<Arc<OpenStream>>,
     ) -> Result<bool, StreamError> {
         let started = Now { wall_ms: self.commit_time_ms().await, monotonic: self.env.clock.monotonic() };
-        let (inner, mut queue) = (self.clone(), std::mem::take(dirty));
+        let inner = self.clone();
+        let mut queue = std::mem::take(dirty);
         let build = move || (inner.build_objects(inner.collect(&mut queue), started), queue);
         let ((objects, covered), rest) = self.env.blocking(build).await;
         *dirty = rest;
@@ -107,7 +108,9 @@ impl Inner {
         // Small records are copied, so a round takes memory of its own.
         let limit = (self.settings.uncommitted_bytes as u64 / 8).clamp(MIN_ROUND_BYTES, OBJECT_BYTES);
         let target = if self.stores.main.kind() == Kind::File { limit.min(FILE_ROUND_BYTES) } else { limit };
-        let (mut parts, mut runs, mut bytes) = (Vec::new(), 0, 0);
+        let mut parts = Vec::new();
+        let mut runs = 0;
+        let mut bytes = 0;
         while runs < MAX_RUNS
             && bytes < target
             && let Some(stream) = dirty.pop_front()
@@ -147,9 +150,12 @@ impl Inner {
         let now = self.env.clock.monotonic();
         let now_ms = started.wall_ms + now.saturating_sub(started.monotonic).as_millis() as u64;
         let stores_times = stores_times(&self.log.view());
-        let (mut objects, mut covered, mut writer) = (Vec::new(), Covered::new(), Writer::new(0));
+        let mut objects = Vec::new();
+        let mut covered = Covered::new();
+        let mut writer = Writer::new(0);
         for Part { stream, runs, checkpoint } in parts {
-            let (last, mut bytes) = (runs.len() - 1, checkpoint.as_ref().map(|it| it.bytes.clone()));
+            let last = runs.len() - 1;
+            let mut bytes = checkpoint.as_ref().map(|it| it.bytes.clone());
             let UncommittedRun { end, eof, .. } = runs[last];
             covered.insert(stream.id, CoveredStream { stream: stream.clone(), end, eof, checkpoint });
             for (i, run) in runs.into_iter().enumerate() {
@@ -189,7 +195,8 @@ impl Inner {
         if runs.is_empty() && self.applied_trim().is_none_or(|applied| trim <= applied) {
             return Ok(false);
         }
-        let (objects, runs_len) = (objects.len() as u64, runs.len() as u64);
+        let objects = objects.len() as u64;
+        let runs_len = runs.len() as u64;
         let outcome = self.settle(commit_command(runs, trim, covered)).await?;
         fail_point!("commit.proposed");
         match &outcome {
@@ -254,7 +261,8 @@ impl Inner {
     /// Forgets the WAL below the applied trim point and returns a future that deletes it.
     pub(crate) fn trim_wal(&self) -> impl Future<Output = ()> + Send + use<> {
         let delete = self.applied_trim().map(|trim| self.wal.delete_below(trim));
-        let (log, store) = (self.log.clone(), self.stores.main.clone());
+        let log = self.log.clone();
+        let store = self.stores.main.clone();
         async move {
             if let Some(delete) = delete
                 && note_reached(&*log, &store).await

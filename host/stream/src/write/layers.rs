@@ -47,7 +47,8 @@ pub struct NewLayer {
 impl Layers {
     /// Decodes the checkpoints of a stream, oldest first, and returns its producer state.
     pub fn decode(checkpoints: &[Bytes]) -> Result<(Writers, Layers), DecodeError> {
-        let (mut writers, mut layers) = (Writers::default(), Layers::default());
+        let mut writers = Writers::default();
+        let mut layers = Layers::default();
         for (index, bytes) in checkpoints.iter().enumerate() {
             match index {
                 0 => writers = Writers::decode(bytes)?,
@@ -139,7 +140,9 @@ mod tests {
 
     #[test]
     fn a_new_producer_for_each_commit_costs_about_the_same_at_any_count() {
-        let (mut stream, mut written, mut most_layers) = (Stream::default(), Vec::new(), 0);
+        let mut stream = Stream::default();
+        let mut written = Vec::new();
+        let mut most_layers = 0;
         for id in 0..9_000 {
             stream.hear(id, 0);
             written.push(stream.commit());

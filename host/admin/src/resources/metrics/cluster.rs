@@ -69,7 +69,8 @@ fn health(scrape: &mut Scrape, view: &View, present: &BTreeSet<NodeId>, here: No
 }
 
 fn streams(scrape: &mut Scrape, state: &AdminState, view: &View) {
-    let (totals, assigned) = (view.totals(), view.assigned(state.node));
+    let totals = view.totals();
+    let assigned = view.assigned(state.node);
     let help = "Streams of the cluster by ownership; closed means released by the owner.";
     let mut streams = scrape.gauge("headwater_streams", help);
     streams.add(&[("ownership", "unplaced")], totals.unplaced);
@@ -124,7 +125,8 @@ mod tests {
             evidence: Evidence::LaggingLog,
         };
         assert!(matches!(cluster.propose(session(1, 10), command), Outcome::Applied(_)));
-        let (view, mut scrape) = (cluster.state.view(), Scrape::default());
+        let view = cluster.state.view();
+        let mut scrape = Scrape::default();
         health(
             &mut scrape,
             &view,

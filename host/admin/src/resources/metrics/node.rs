@@ -34,7 +34,8 @@ fn process(scrape: &mut Scrape, state: &AdminState) {
 }
 
 fn raft(scrape: &mut Scrape, state: &AdminState) {
-    let (metadata, status) = (&state.metadata, state.metadata.status());
+    let metadata = &state.metadata;
+    let status = state.metadata.status();
     scrape.gauge("headwater_raft_term", "The current Raft term.").set(status.term);
     scrape
         .gauge("headwater_raft_leader", "1 while this node is the Raft leader.")

@@ -12,7 +12,8 @@ pub fn collect(scrape: &mut Scrape, state: &AdminState) {
 }
 
 fn calls(scrape: &mut Scrape, state: &AdminState) {
-    let (policies, counts) = (&state.policies, state.policies.counters());
+    let policies = &state.policies;
+    let counts = state.policies.counters();
     for (name, help, value) in [
         ("placements", "Placement decisions that this node asked of a policy.", counts.placements),
         ("routes", "Routing decisions of a policy, including cached ones.", counts.routes),
@@ -41,7 +42,8 @@ fn calls(scrape: &mut Scrape, state: &AdminState) {
 
 fn stored(scrape: &mut Scrape, state: &AdminState) {
     let view = state.metadata.view();
-    let (active, compiled) = (view.active_policy(), state.policies.ready());
+    let active = view.active_policy();
+    let compiled = state.policies.ready();
     let help =
         "1 while the active policy is not in effect on this node; `headwater cluster` shows the reason.";
     scrape.gauge("headwater_policy_without_effect", help).set(without_effect(state, &view).is_some().into());

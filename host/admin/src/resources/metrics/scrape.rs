@@ -87,7 +87,8 @@ impl Scrape {
 
     /// Encodes the text format 0.0.4.
     pub fn into_text(self) -> String {
-        let (mut registry, mut text) = (Registry::default(), String::new());
+        let mut registry = Registry::default();
+        let mut text = String::new();
         registry.register_collector(Box::new(self));
         prometheus_text::encode(&mut text, &registry).expect("writing to a string cannot fail");
         text
@@ -148,7 +149,8 @@ c_in_flight_max 5
 
     #[test]
     fn histograms_are_cumulative_and_in_seconds() {
-        let (histogram, mut scrape) = (Histogram::default(), Scrape::default());
+        let histogram = Histogram::default();
+        let mut scrape = Scrape::default();
         for millis in [250, 250, 1_000, 60_000] {
             histogram.observe(Duration::from_millis(millis));
         }

@@ -71,7 +71,8 @@ mod tests {
     #[test]
     fn handle_follows_a_rename() {
         let world = World::new(1);
-        let (owner, successor) = (world.env("a").disk, world.env("b").disk);
+        let owner = world.env("a").disk;
+        let successor = world.env("b").disk;
         let [open, sealed] = ["open", "sealed"].map(|name| Path::new(SHARED_MOUNT).join(name));
         let folder = owner.make_folder(&open).unwrap();
         folder.create("before", 4).unwrap().write_at(1, b"x").unwrap();

@@ -190,7 +190,8 @@ impl Reserved<'_> {
     }
 
     async fn serve(&self, resource: Resource, body: &[u8]) -> HandlerResult {
-        let (service, root) = (&self.shared.subscriptions, self.root);
+        let service = &self.shared.subscriptions;
+        let root = self.root;
         match (resource, &self.head.method) {
             (Resource::Keys, _) => self.keys().await,
             (Resource::Subscription(id), &Method::PUT) => {

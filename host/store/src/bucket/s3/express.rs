@@ -105,7 +105,8 @@ async fn create_session(client: HttpClient, sessions: Arc<Sessions>) -> Result<B
     let credential = credentials.get_credential().await.map_err(failed)?;
     AwsAuthorizer::new(&credential, "s3", region).try_authorize(&mut request, None).map_err(failed)?;
     let response = client.execute(request).await?;
-    let (status, body) = (response.status(), response.into_body().bytes().await?);
+    let status = response.status();
+    let body = response.into_body().bytes().await?;
     if !status.is_success() {
         let message =
             format!("GET ?session returned status code: {status}: {}", String::from_utf8_lossy(&body));

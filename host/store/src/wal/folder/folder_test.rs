@@ -49,7 +49,8 @@ async fn setup() -> Setup {
     assert_eq!(form, WalFormat::Files, "the tests need a local file system");
     let wal = Wal::start(&store, N1, 7, WalOptions::default(), Arc::new(()));
     let at = |path| store.file_path(&path).expect("a directory");
-    let (open, sealed) = (at(layout::log_folder(N1)), at(layout::sealed_folder(N1)));
+    let open = at(layout::log_folder(N1));
+    let sealed = at(layout::sealed_folder(N1));
     Setup { _folder: folder, store, wal, open, sealed }
 }
 
@@ -387,7 +388,8 @@ async fn a_deleted_or_truncated_last_segment_is_loss() {
         (0, Some(4 * ALIGN), false),
     ] {
         let setup = setup().await;
-        let (Setup { store, wal, open, .. }, disk) = (&setup, Env::real().disk);
+        let Setup { store, wal, open, .. } = &setup;
+        let disk = Env::real().disk;
         setup.has_spare().await;
         for n in 0..3 {
             append(wal, n, 10).await;
@@ -429,7 +431,8 @@ impl Folder for Faulty {
     }
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
         refuse(&self.passing)?;
-        let (file, passing) = (self.folder.open(name)?, self.passing.clone());
+        let file = self.folder.open(name)?;
+        let passing = self.passing.clone();
         Ok(Box::new(FaultyFile { file, passing, bad: self.bad.clone() }))
     }
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {

@@ -17,7 +17,8 @@ pub(crate) fn opener(
     session: Session,
 ) -> impl Fn() -> io::Result<Box<dyn Folder>> + Clone + Send + use<> {
     let paths = [layout::log_folder(session), layout::sealed_folder(session)];
-    let (disk, paths) = (store.env().disk.clone(), paths.map(|path| store.file_path(&path)));
+    let disk = store.env().disk.clone();
+    let paths = paths.map(|path| store.file_path(&path));
     move || match &paths {
         [Some(live), Some(sealed)] => open_either(&*disk, live, sealed),
         _ => Err(io::ErrorKind::NotFound.into()),

@@ -193,10 +193,12 @@ mod tests {
 
     #[test]
     fn spares_follow_the_load_and_the_free_space() {
-        let (directory, usage) = (tempfile::tempdir().unwrap(), Arc::new(Usage::default()));
+        let directory = tempfile::tempdir().unwrap();
+        let usage = Arc::new(Usage::default());
         usage.free.store(u64::MAX, Relaxed);
         let folder = Metered(RealDisk.open_folder(directory.path()).unwrap(), usage.clone());
-        let (pool, mut next) = (SegmentPool::new(Box::new(folder)), 0);
+        let pool = SegmentPool::new(Box::new(folder));
+        let mut next = 0;
         let mut spares_after = |segments: usize, len| {
             for _ in 0..segments {
                 pool.start(WalSeq(next), len).unwrap();

@@ -160,7 +160,8 @@ impl<'a> SegmentReader<'a> {
 
     /// Returns a segment and the offsets of its unreadable blocks, which are zero-filled.
     async fn load(&self, name: String) -> io::Result<(Bytes, Vec<usize>)> {
-        let (folder, file) = (self.folder.clone(), name.clone());
+        let folder = self.folder.clone();
+        let file = name.clone();
         match retry(self.store, move || read_file(&*folder, &file)).await {
             Err(error) if is_unreadable(&error) => {
                 tracing::error!(session = %self.session, file = name, %error, "skipping unreadable WAL blocks");
@@ -222,7 +223,8 @@ async fn retry<T: Send + 'static>(
     store: &Store,
     work: impl Fn() -> io::Result<T> + Clone + Send + 'static,
 ) -> io::Result<T> {
-    let (mut backoff, mut unreadable) = (store.backoff(), 0);
+    let mut backoff = store.backoff();
+    let mut unreadable = 0;
     loop {
         let done = store.env().spawn_blocking(work.clone()).await.map_err(io::Error::other).flatten();
         let error = match done {

@@ -28,9 +28,11 @@ pub(crate) async fn seal(
         let found = store.file_path(&path);
         found.ok_or_else(|| failed("a file WAL requires a file:// store".into()))
     };
-    let (open, sealed) = (path(layout::log_folder(session))?, path(layout::sealed_folder(session))?);
+    let open = path(layout::log_folder(session))?;
+    let sealed = path(layout::sealed_folder(session))?;
     let disk = store.env().disk.clone();
-    let (ending, folder) = (disk.clone(), sealed.clone());
+    let ending = disk.clone();
+    let folder = sealed.clone();
     let sealing = async {
         let renamed = store.env().spawn_blocking(move || rename(&*disk, session, &open, &sealed)).await;
         let left = match renamed.map_err(io::Error::other).flatten()? {
@@ -72,7 +74,8 @@ fn rename(disk: &dyn Disk, session: Session, open: &Path, sealed: &Path) -> io::
     }
     let folder = disk.open_folder(sealed).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => {
-            let (open, sealed) = (open.display(), sealed.display());
+            let open = open.display();
+            let sealed = sealed.display();
             io::Error::new(
                 error.kind(),
                 format!("neither {open} nor {sealed} exists: is this the right store?"),

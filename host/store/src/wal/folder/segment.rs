@@ -30,7 +30,8 @@ pub(super) fn groups(
     unreadable: &[usize],
 ) -> (Vec<Group>, u64, usize) {
     let mut found = Vec::new();
-    let (mut at, mut last) = (0, 0);
+    let mut at = 0;
+    let mut last = 0;
     while let Some((begin, seq)) = find(session, nonce, next, file, at) {
         // Skipped groups were acknowledged, or nothing would have been written after them.
         for lost in next..seq {
@@ -120,7 +121,9 @@ mod tests {
             lens.iter().enumerate().map(|(n, len)| group(first + n as u64, *len)).collect();
         let len = groups.iter().map(Vec::len).sum::<usize>().max(before.len()) + ALIGN as usize;
         before.resize(len, 0);
-        let (mut after, mut at, mut ends) = (before.clone(), 0, Vec::new());
+        let mut after = before.clone();
+        let mut at = 0;
+        let mut ends = Vec::new();
         for group in groups {
             after[at..at + group.len()].copy_from_slice(&group);
             at += group.len();

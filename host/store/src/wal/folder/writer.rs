@@ -76,10 +76,13 @@ impl FolderLog {
     }
 
     async fn append(&self, seq: WalSeq, parts: Arc<[Bytes]>, mode: WaitMode) -> Result<(), WalError> {
-        let (stats, bytes) = (self.store.stats(), parts.iter().map(Bytes::len).sum());
-        let (started, mut backoff) = (self.store.now(), None);
+        let stats = self.store.stats();
+        let bytes = parts.iter().map(Bytes::len).sum();
+        let started = self.store.now();
+        let mut backoff = None;
         loop {
-            let (shared, parts) = (self.shared.clone(), parts.clone());
+            let shared = self.shared.clone();
+            let parts = parts.clone();
             match self.executor.run(mode, move || shared.append(seq, &parts)).await {
                 Some(Ok(rolled)) => {
                     let now = self.store.now();

@@ -78,7 +78,8 @@ impl<'a> Batch<'a> {
 
     /// Uploads the remaining records and the checkpoints.
     pub async fn prepare(mut self, mut found: ReplayedStreams) -> Result<PreparedBatch<'a>, RecoverError> {
-        let (inner, view) = (self.inner, &*self.inner.log.view());
+        let inner = self.inner;
+        let view = &*self.inner.log.view();
         let streams = self.open_streams(view);
         let now_ms = inner.recovery_time_ms(view, &streams).await?;
         let mut reads = Vec::new();
@@ -93,7 +94,8 @@ impl<'a> Batch<'a> {
             });
         }
         let mut reads = stream::iter(reads).buffered(CONCURRENT_READS);
-        let (mut released, mut deferred) = (Vec::new(), None);
+        let mut released = Vec::new();
+        let mut deferred = None;
         let mut reasons = CloseReasons::new();
         while let Some((stream, mut tail, checkpoint)) = reads.next().await {
             match checkpoint {

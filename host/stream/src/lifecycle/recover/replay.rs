@@ -103,7 +103,8 @@ impl<'a> Replay<'a> {
 
     fn found(&mut self, stream: StreamId, epoch: StreamEpoch) -> Option<&mut ReplayedStream> {
         let current = is_open_in(self.view, stream, self.session).filter(|s| s.epoch == epoch)?;
-        let (end, eof) = (current.end, current.eof);
+        let end = current.end;
+        let eof = current.eof;
         Some(self.found.entry(stream).or_insert_with(|| ReplayedStream {
             start: end,
             next: end,
