@@ -91,6 +91,7 @@ impl Admin {
         let timeouts = Timeouts::of(self.state.client_timeout);
         let builder = Builder::new(Executor::new(env, timeouts));
         let builder = Arc::new(if self.http2 { builder } else { builder.http1_only() });
+
         // They end with the listener, because a process can outlive its node.
         let mut connections = tokio::task::JoinSet::new();
         while let Ok(permit) = permits.clone().acquire_owned().await {
@@ -102,6 +103,7 @@ impl Admin {
                     continue;
                 }
             };
+
             let env = env.clone();
             let service = self.service.clone();
             let builder = builder.clone();

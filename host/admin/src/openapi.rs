@@ -109,6 +109,7 @@ pub fn render(operations: OpenApi) -> String {
             disallow_null_body(operation);
         }
     }
+
     let components = document.components.get_or_insert_default();
     components.add_security_scheme("token", SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer)));
     components.responses = error_components();
@@ -120,6 +121,7 @@ pub fn render(operations: OpenApi) -> String {
         let header = HeaderBuilder::new().schema(Some(schema)).description(Some(description));
         components.headers.insert(name.to_owned(), RefOr::T(header.build()));
     }
+
     let mut document = serde_json::to_value(document).expect("an OpenAPI document is valid JSON");
     // utoipa's `Header` has no `required` field.
     for name in ["Retry-After", "WWW-Authenticate"] {

@@ -46,6 +46,7 @@ pub fn placement_problem(state: &AdminState, view: &View) -> Option<String> {
 fn placement(policies: &Policies, view: &View) -> Option<String> {
     let active = view.active_policy().policy;
     let name = policy_name(view, active);
+
     // The built-in component makes the same decisions as the fallback.
     if active == Digest::BUILTIN || active == headwater_policy::builtin().0 {
         None

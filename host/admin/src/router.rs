@@ -54,6 +54,7 @@ impl RouteTable {
             }
             router = router.route(&path, handlers);
         }
+
         let streams = stream_dispatcher(self.stream, self.stream_actions, state);
         router = router
             .route(&format!("{STREAMS}/"), streams.clone())
@@ -61,6 +62,7 @@ impl RouteTable {
             .fallback(not_found)
             .layer(from_fn_with_state(state.clone(), quorum::limit_wait))
             .layer(map_request_with_state(state.clone(), admit));
+
         // A layer does not apply to routes that are added after it.
         for route in self.probes {
             let path = path(&route);
@@ -71,6 +73,7 @@ impl RouteTable {
             });
             router = router.route(&path, any_service(probe));
         }
+
         router.merge(self.dashboard).with_state(state.clone())
     }
 }

@@ -122,6 +122,7 @@ mod tests {
             vote_gate: Default::default(),
             events: crate::events::EventLog::new(0).into(),
         });
+
         for (method, path, anonymous, authorized) in [
             ("GET", "/health", 200, 200),
             ("POST", "/health", 200, 200),

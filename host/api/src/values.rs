@@ -238,6 +238,7 @@ mod tests {
         assert_eq!(duration("18446744073709551615ms").unwrap(), Duration::from_millis(u64::MAX));
         assert_eq!(duration("18446744073709551615s").unwrap(), Duration::from_secs(u64::MAX));
         assert_eq!(duration("1d").unwrap(), Duration::from_secs(86_400));
+
         for text in [
             "",
             "0",
@@ -255,6 +256,7 @@ mod tests {
         ] {
             assert!(duration(text).is_err(), "{text}");
         }
+
         for text in ["500ms", "5s", "10m", "0s", "120m", "90s"] {
             assert_eq!(show_duration(duration(text).unwrap()), text);
         }
@@ -343,6 +345,7 @@ mod tests {
         ] {
             assert!(advertised(text).is_err(), "{text} was accepted: {:?}", advertised(text));
         }
+
         for (text, base) in [
             ("http://10.0.0.1:4437", "http://10.0.0.1:4437"),
             ("http://n1.example.com", "http://n1.example.com"),

@@ -44,11 +44,13 @@ pub(crate) async fn find_loss(
     if writer.metadata.view().version() < V15 {
         return Ok(None);
     }
+
     let needed = match writer.known_head().await {
         Ok(Some(head)) => floor.segment..head.number + 1,
         Ok(None) => return Ok(None),
         Err(error) => return as_loss(error).map(Some),
     };
+
     let checks = join_all(ids.iter().map(IdObject::needs_repair));
     let (listed, checks) = join(archive.store.list_objects(&archive.prefix), checks).await;
     let listed = listed?;
@@ -56,11 +58,13 @@ pub(crate) async fn find_loss(
         // Without any of its objects, this is another store. Giving it the id would hide that.
         return Ok((!listed.is_empty()).then(|| LostObject::Id(ids.swap_remove(damaged))));
     }
+
     let mut checked = check_archive(writer, &listed, &needed, scrub).await;
     if matches!(checked, Err(ArchiveError::Damaged { .. })) {
         // The damage may have happened in transit.
         checked = check_archive(writer, &listed, &needed, scrub).await;
     }
+
     // Pruning deletes only after it has raised the floor.
     if writer.metadata.view().archive_floor() != floor {
         return Ok(None);
@@ -68,6 +72,7 @@ pub(crate) async fn find_loss(
     if let Err(error) = checked {
         return as_loss(error).map(Some);
     }
+
     // This comes last, so that a WAL store that fails does not prevent a repair of the archive.
     for check in checks {
         check?;

@@ -71,6 +71,7 @@ pub async fn write(store: &Store, key: &Path, state: &State) -> Result<Written, 
         let bytes = part.len() as u64;
         return Ok(Written { bytes, is_taken: store.create_object(key, part).await?.is_some() });
     }
+
     let mut manifest = Manifest { nonce: env.entropy.u64(), parts: 0 };
     let mut bytes = 0;
     let stored = async {
@@ -82,6 +83,7 @@ pub async fn write(store: &Store, key: &Path, state: &State) -> Result<Written, 
             (part, rest) = env.blocking(move || next_part(chunks)).await;
         }
     };
+
     // If creating the manifest fails, it may exist all the same. Its parts must stay then.
     let result = match stored.await {
         Ok(()) => Ok(store.create_object(key, manifest.encode()).await?.is_some()),

@@ -64,6 +64,7 @@ async fn log_segments(
     let key = archive.path(KEY);
     let clock = &archive.store.env().clock;
     let mut busy_until = Duration::ZERO;
+
     while let Some((after, read)) = source.next().await {
         let index = read.last.index;
         // Without appends to share a write with, a segment saves no request, and uses up the WAL's interval.
@@ -74,6 +75,7 @@ async fn log_segments(
             let _ = metadata.archive(index).await;
             continue;
         };
+
         fail_point!("archive.recent.before_log");
         match wal.log_metadata(bytes, place == WalPlace::Separate).await {
             Ok(_) => {

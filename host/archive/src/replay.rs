@@ -120,6 +120,7 @@ impl Archive {
         if head.last.index <= base {
             return Ok(Start { number: head.number + 1, weight_before: head.weight });
         }
+
         // Pruning leaves one earlier segment, so this guess usually saves the search.
         let guess = self.first_listed().await?.saturating_add(1).min(head.number);
         if let Ok(Some((_, segment))) = self.read_segment(guess).await
@@ -127,6 +128,7 @@ impl Archive {
         {
             return Ok(Start { number: guess, weight_before: segment.weight_before });
         }
+
         let mut low = 0;
         let mut high = head.number;
         while low < high {
@@ -138,6 +140,7 @@ impl Archive {
                 Err(error) => return Err(error),
             }
         }
+
         let first = self.require_segment(low).await?;
         if first.1.after > base && low > 0 {
             // This fails if the search has passed a segment that is needed.

@@ -136,7 +136,8 @@ async fn only_damage_after_the_snapshot_matters() {
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_in_parts_is_read_back_and_deleted_whole() {
     use headwater_metadata::testing::{session, three};
-    let (store, mut cluster) = (Store::open("memory://", headwater_env::Env::real()).unwrap(), three());
+    let store = Store::open("memory://", headwater_env::Env::real()).unwrap();
+    let mut cluster = three();
     let archive = Archive::new(&store, headwater_raft::ClusterId(1));
     cluster.apply(headwater_metadata::Entry::Upgrade(headwater_metadata::version::LATEST));
     cluster.open_stream(session(1, 10), "/a");

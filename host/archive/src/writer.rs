@@ -119,6 +119,7 @@ impl Writer {
         let mut lost_race = false;
         let reconnects = self.archive.store.reconnects();
         self.forget_doubtful_head().await?;
+
         loop {
             // In this order: a segment must hold no entry later than the view that supplies the floor.
             let applied = self.applied(target).await;
@@ -134,6 +135,7 @@ impl Writer {
                     return Ok(head.last.index);
                 }
             }
+
             let segment = self.next_segment(head, applied, &view).await?;
             let written =
                 self.archive.write_segment(head.map_or(floor, |head| head.number + 1), &segment).await?;
@@ -143,6 +145,7 @@ impl Writer {
             {
                 continue;
             }
+
             lost_race = matches!(written, Written::Taken(..));
             if let Written::Taken(head, taken) = &written {
                 rival::check_author(self, *head, taken).await?;

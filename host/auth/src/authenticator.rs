@@ -239,6 +239,7 @@ impl Authenticator {
             if claims.expires_ms <= self.env.now_ms() {
                 return Err(Denial::Expired);
             }
+
             if claims.key > self.log.view().last_url_key() {
                 self.freshness.confirm().await?;
             }
@@ -246,6 +247,7 @@ impl Authenticator {
             let key = key
                 .filter(|key| claims.verify(key, &self.options.app_tokens, name, text))
                 .ok_or(BAD_SIGNATURE)?;
+
             let limits = match claims.holder {
                 Holder::Token(id) => self.stored(id).await?.limits,
                 Holder::Subject(_) => RateLimits::default(),

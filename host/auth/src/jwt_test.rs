@@ -66,17 +66,21 @@ fn tokens_of_hosted_issuers_are_accepted() {
         merge(key.clone(), json!({ "kid": "usual", "use": "sig", "alg": "RS256", "x5c": ["AA=="] })),
         merge(key, json!({ "kid": "entra", "use": "sig", "x5t": "AA", "issuer": "app" })),
     ]);
+
     let sign = |message: &[u8]| {
         let mut signature = vec![0; pair.public_modulus_len()];
         pair.sign(&RSA_PKCS1_SHA256, &SystemRandom::new(), message, &mut signature).unwrap();
         signature
     };
-    let (entry, text, namespaced) =
-        ("headwater:read:/a/", scope().to_string(), "https://app.example/streams");
+
+    let entry = "headwater:read:/a/";
+    let text = scope().to_string();
+    let namespaced = "https://app.example/streams";
     let keycloak = json!({ "aud": ["streams", "account"], "azp": "web", "typ": "Bearer" });
     let auth0 = json!({ "aud": ["streams", "https://app.example/userinfo"], "client_id": "web" });
     let cognito = json!({ "client_id": "streams", "token_use": "access" });
     let entra = json!({ "aud": "streams", "azp": "web", "nbf": 0, "ver": "2.0" });
+
     for (id, claims, name, value) in [
         ("usual", &keycloak, "headwater", scope()),
         ("usual", &keycloak, "scope", json!(format!("openid {entry} email"))),

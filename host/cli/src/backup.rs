@@ -70,6 +70,7 @@ pub async fn run(args: BackupArgs, env: Env) -> Result<Exit> {
     let acquired = client.call(Method::POST, "/admin/pins", Bytes::new()).await;
     let acquired: pins::Pin = decode(&acquired.context("cannot start a backup")?)?;
     let pin = RemotePin { client, id: u64::from_str_radix(&acquired.id, 16).context("invalid pin id")? };
+
     let progress = |message: &str| note!("{}", sanitize(message));
     let copy = async {
         let source_url = args.store.as_ref().unwrap_or(&acquired.store);
@@ -84,9 +85,11 @@ pub async fn run(args: BackupArgs, env: Env) -> Result<Exit> {
         result = copy => result,
         () = stop_signal() => Err(anyhow!("backup interrupted; rerun it to resume")),
     };
+
     if let Err(error) = pin.client.delete(&pin.path()).await {
         progress(&format!("cannot release the pin, which expires in about a minute: {error:#}"));
     }
+
     let summary = result?;
     if args.admin.json() {
         print_json(&serde_json::to_value(summary)?);

@@ -94,6 +94,7 @@ pub async fn run(DefaultsArgs { command, admin }: DefaultsArgs, env: Env) -> any
             (body, Vec::new())
         }
     };
+
     if admin.json() {
         print_json(&body);
     } else if !shown.is_empty() {

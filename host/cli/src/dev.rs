@@ -80,12 +80,15 @@ pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
     if let Some(command) = args.command {
         return dev_control::request(&args.dir, command).await;
     }
+
     headwater_env::stderr::start_queue();
     // Before the nodes start, so that a signal never leaves them behind.
     let signalled = stop_signal();
+
     let DevArgs { nodes, dir, port, slots, memory_limit, tls, demo, serve, temporary, json, .. } = args;
     let with_stdin = args.exit_with_stdin;
     let memory_limit = memory_limit.per_node(&env, nodes)?;
+
     // Before the cluster, so that it is dropped after it.
     let _directory = temporary.then(|| TemporaryDir::create(&dir)).transpose()?;
     let mut cluster = match port {
@@ -96,6 +99,7 @@ pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
     if tls {
         cluster.enable_tls()?;
     }
+
     // Not the absolute path, which may be too long for a socket.
     let control = Control::listen(&env, &dir).await;
     let flags = if serve.is_empty() { "" } else { " and the same flags after `--`" };
@@ -103,12 +107,14 @@ pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
     let origins: Vec<_> = args.cors_origin.iter().map(|origin| format!("--cors-origin={origin}")).collect();
     let serve = [vec!["--loopback-only".to_owned()], origins, policy, serve].concat();
     let mut cluster = cluster.slots(slots).memory_limit(memory_limit).serve_args(serve).start()?;
+
     let result = tokio::select! {
         biased;
         () = signalled => None,
         () = stdin_closed(), if with_stdin => None,
         result = supervise(&env, &mut cluster, control, demo, json) => Some(result),
     };
+
     if temporary {
         // A graceful stop would only save data that is about to be deleted.
         cluster.kill().await;
@@ -118,6 +124,7 @@ pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
         cluster.stop().await;
         return result;
     }
+
     note!("stopping {nodes} nodes …");
     cluster.stop().await;
     note!(
@@ -191,10 +198,12 @@ fn print_banner(cluster: &LocalCluster, demo: Option<&Demo>) {
         let pid = child.id().map(|pid| format!("    pid {pid}")).unwrap_or_default();
         out!("node {}    {}    admin {}{pid}", node.id, node.client_url(), node.admin_url());
     }
+
     let first = nodes[0].client_url();
     let last = nodes[nodes.len() - 1].client_url();
     let ca = cluster.ca_file().map(shell_word);
     let curl = ca.as_ref().map_or_else(|| "curl".to_owned(), |ca| format!("curl --cacert {ca}"));
+
     out!("data      {}", cluster.dir.display());
     out!("dashboard {}/", nodes[0].admin_url());
     if let Some(demo) = demo {
@@ -204,10 +213,12 @@ fn print_banner(cluster: &LocalCluster, demo: Option<&Demo>) {
         );
         out!("choose `rules` under Policies, activate it and rebalance.");
     }
+
     out!("\ntry:");
     out!("  {curl} -L -X PUT {first}/hello -H 'Content-Type: text/plain'");
     out!("  {curl} -L -X POST {last}/hello -H 'Content-Type: text/plain' -d 'a record'");
     out!("  {curl} -L {first}/hello");
+
     if nodes[0].client.port() != DEFAULT_PORT || ca.is_some() {
         out!("\nto use this cluster with other headwater commands:");
         out!("  export HEADWATER_URL={first} HEADWATER_ADMIN_URL={}", nodes[0].admin_url());
@@ -215,6 +226,7 @@ fn print_banner(cluster: &LocalCluster, demo: Option<&Demo>) {
     if let Some(ca) = ca {
         out!("  export HEADWATER_CA_FILE={ca}");
     }
+
     out!(
         "\nTo see a failover, run `headwater dev kill ID` and `headwater dev restart ID` with the same --dir."
     );

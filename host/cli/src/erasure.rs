@@ -37,11 +37,13 @@ pub async fn run(ErasureArgs { deadline, admin }: ErasureArgs, env: Env) -> anyh
         }
         None => client.get(PATH).await?,
     };
+
     let erasure: Erasure = decode(&body)?;
     if admin.json() {
         print_json(&body);
         return Ok(Exit::Done);
     }
+
     out!("deleted data is erased within {}", show_deadline(erasure.deadline_seconds));
     match erasure.erased_before_ms {
         Some(ms) => {

@@ -139,6 +139,7 @@ pub fn main() -> ExitCode {
     if let Some(compiled) = headwater_policy::compiler() {
         return compiled;
     }
+
     let mut arguments = std::env::args_os().collect();
     let definition = match serve_arguments::complete(&Env::real(), Cli::command(), &mut arguments) {
         Ok(definition) => definition,
@@ -162,6 +163,7 @@ pub fn main() -> ExitCode {
             return if e.use_stderr() { Exit::Usage.into() } else { Exit::Done.into() };
         }
     };
+
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     if matches!(cli.command, Command::Stream(stream::StreamCommand::Run(_))) {
         // Each worker's heap keeps the buffers that it has freed, so memory would grow with the number of cores.
@@ -175,6 +177,7 @@ pub fn main() -> ExitCode {
             return Exit::Error.into();
         }
     };
+
     let exit = runtime.block_on(run(cli.command));
     // A thread stuck in disk I/O must not prevent exit.
     runtime.shutdown_background();

@@ -191,6 +191,7 @@ impl LocalCluster {
         let client = node.admin_client(env)?.timeout(Duration::from_secs(2));
         let started = env.clock.monotonic();
         let mut warned = false;
+
         loop {
             if let Some(status) = child.try_wait()? {
                 bail!(
@@ -199,6 +200,7 @@ impl LocalCluster {
                     node.id
                 );
             }
+
             match client.request(Method::GET, "/ready", Bytes::new()).await.map(|response| response.status) {
                 Ok(StatusCode::OK) => break,
                 Ok(StatusCode::BAD_REQUEST) => {
@@ -206,6 +208,7 @@ impl LocalCluster {
                 }
                 _ => {}
             }
+
             let late = env.clock.monotonic().saturating_sub(started) > Duration::from_secs(60);
             if late && !std::mem::replace(&mut warned, true) {
                 // Keep waiting: recovery can be slow, and a restart would repeat it.
@@ -265,6 +268,7 @@ impl LocalCluster {
             .args(["--peer", &node.peer.to_string()])
             .arg("--allow-loopback-webhooks")
             .arg("--exit-with-stdin");
+
         if node.id > 1 {
             command.args(["--join", &self.nodes[0].peer.to_string()]);
         }
@@ -278,6 +282,7 @@ impl LocalCluster {
             command.env("HEADWATER_MEMORY_LIMIT", limit);
         }
         command.args(&self.serve_args);
+
         // Per-node settings must not be inherited by every node.
         for name in [
             "CONFIG",
@@ -305,6 +310,7 @@ impl LocalCluster {
         if std::env::var_os("HEADWATER_LOG").is_none() {
             command.env("HEADWATER_LOG", "warn,openraft=off");
         }
+
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn().with_context(|| format!("cannot start node {}", node.id))?;
         if let Some(stderr) = child.stderr.take() {

@@ -59,6 +59,7 @@ async fn wait_until_done(client: &AdminClient, env: &Env, first: Value) -> anyho
     let mut response = anyhow::Ok(first);
     let mut progress = Progress::default();
     let mut causes = Causes::default();
+
     loop {
         let now = env.clock.monotonic();
         let blockers = match response {
@@ -73,6 +74,7 @@ async fn wait_until_done(client: &AdminClient, env: &Env, first: Value) -> anyho
             }
             Err(error) => vec![format!("{error:#}")],
         };
+
         for blocker in blockers.iter().map(|blocker| sanitize(blocker)) {
             match causes.age(&blocker, now) {
                 None => note!("blocked: {blocker}"),
@@ -84,6 +86,7 @@ async fn wait_until_done(client: &AdminClient, env: &Env, first: Value) -> anyho
                 Some(_) => {}
             }
         }
+
         env.clock.sleep(POLL_INTERVAL).await;
         response = client.submit(PATH, &request).await;
     }

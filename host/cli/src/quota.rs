@@ -86,6 +86,7 @@ pub async fn run(QuotaArgs { command, admin }: QuotaArgs, env: Env) -> anyhow::R
             (body, Vec::new())
         }
     };
+
     if admin.json() {
         print_json(&body);
     } else if !shown.is_empty() {

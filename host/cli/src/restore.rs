@@ -63,12 +63,14 @@ pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
     let node = NodeId(args.node_id);
     let options =
         RestoreOptions { data: args.data.clone(), node, secret: secret.unwrap_or_default().into_bytes() };
+
     let stores = open_source(&args.store, args.wal_store.as_deref(), &env).await?;
     let reporter = Reporter::new(&stores.main, |step| note!("{step}"));
     let progress = |step: &str| reporter.step(step);
     if let Some(warning) = data_directory_warning(&persistent_url(&args.store)?, &args.data) {
         note!("warning: {warning}");
     }
+
     let plan = Restore::plan(args.peer_tls.connector(&env)?, stores, options, &progress);
     let mut restore = reporter.during(Box::pin(plan)).await?;
     for damage in restore.missing_wals() {
@@ -81,6 +83,7 @@ pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
     if args.older_copy {
         restore.treat_as_older_copy();
     }
+
     let mut loss = restore.loss()?;
     let say = |line: &str| if args.json { note!("{line}") } else { out!("{line}") };
     let wal_stores = restore.idle_wal_stores().await?;
@@ -97,6 +100,7 @@ pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
         );
     }
     describe_loss(&loss, &Loss::default(), &say);
+
     if args.dry_run {
         say("Dry run: nothing was changed.");
     } else {
@@ -116,6 +120,7 @@ pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
             args.data.display()
         ));
     }
+
     if args.json {
         print_json(&json!({ "restored": !args.dry_run, "loss": loss }));
     }

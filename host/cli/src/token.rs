@@ -74,6 +74,7 @@ pub async fn run(TokenArgs { command, admin }: TokenArgs, env: Env) -> anyhow::R
             client.delete(&format!("{PATH}/{id}")).await?
         }
     };
+
     match command {
         _ if admin.json() => print_json(&body),
         TokenCommand::Create(_) => {

@@ -58,6 +58,7 @@ impl Attempt<'_> {
             if response.status != StatusCode::TEMPORARY_REDIRECT {
                 return Ok(response);
             }
+
             let location = resolve(&url, response.required_header(&header::LOCATION)?)?;
             let allowed = match self.token {
                 Some(_) => check_token_redirect(&url, &location, &response.headers),
@@ -69,12 +70,14 @@ impl Attempt<'_> {
                 continue;
             }
             allowed.map_err(|error| error.context(format!("{} {url}", request.method)))?;
+
             if let Some(owner) = owner {
                 self.session.owners.remember(request.path, &location);
                 referral = Some(Referral { from: url, owner: owner.clone() });
             }
             url = location;
         }
+
         Err(Error::response(format!("{} {url}: more than {MAX_REDIRECTS} redirects", request.method)))
     }
 
@@ -105,6 +108,7 @@ impl Attempt<'_> {
         *request.method_mut() = source.method.clone();
         *request.uri_mut() =
             url.parse().map_err(|error| Error::input(format!("it is not a URL: {error}")))?;
+
         // A forward proxy reports an unreachable owner with a 5xx, after which an append cannot be retried.
         let wants_forwarding = self.wants_forwarding || transport.is_proxied(request.uri()).await;
         let headers = request.headers_mut();
@@ -118,10 +122,12 @@ impl Attempt<'_> {
             headers
                 .insert(FOLLOW_REDIRECTS, HeaderValue::from_static(if wants_forwarding { "0" } else { "1" }));
         }
+
         let Some(response) = env.timeout(timeout, transport.send(request)).await else {
             return Err(Error::new(ErrorKind::Interrupted, format!("timed out after {timeout:?}")));
         };
         let response = response?;
+
         if source.defers_body
             && response.status().is_success()
             && response.headers().contains_key(NEXT_OFFSET)

@@ -68,6 +68,7 @@ impl Connector {
                 .map_err(|_| Error::input(format!("`{host}` is not a valid TLS server name")))?;
             tls = Some((TlsConnector::from(self.roots.config()?), name));
         }
+
         let address = format!("{host}:{port}");
         let proxy = self.proxy(uri).await;
         let connect = async {
@@ -82,12 +83,14 @@ impl Connector {
                 None => Socket(tcp, proxy.is_some()),
             })
         };
+
         // A dead machine drops packets instead of refusing. The first connection calibrates for slow DNS.
         let timeout = self.first_connection.get().map_or(FIRST_CONNECT_TIMEOUT, |it| *it + CONNECT_TIMEOUT);
         let start = self.env.clock.monotonic();
         let socket = self.env.timeout(timeout, connect).await;
         let socket = socket.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into()));
         let socket = socket.map_err(|error| self.explain(&error))?;
+
         self.first_connection.get_or_init(|| self.env.clock.monotonic() - start);
         Ok(TokioIo::new(socket))
     }

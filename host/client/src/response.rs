@@ -144,10 +144,12 @@ impl Response {
             500.. => ErrorKind::Unavailable,
             _ => ErrorKind::Rejected,
         };
+
         if let Some(cause) = explain_foreign(self.status, &self.headers, &self.body) {
             let message = format!("{url} returned {}: {cause}", self.status);
             return Error { status: Some(status), ..Error::new(kind, message) };
         }
+
         // The response to `HEAD` has no body.
         let absent =
             || (status == 404 && self.body.is_empty()).then(|| "the stream does not exist".to_owned());
@@ -163,6 +165,7 @@ impl Response {
             is_stream_missing: problem.code.as_deref() == Some("not-found"),
             ..Error::new(kind, message)
         };
+
         if let Some(reason) = self.close_reason() {
             return error.hint(&format!("the close reason is `{reason}`"));
         }

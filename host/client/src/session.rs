@@ -130,17 +130,20 @@ impl Session {
         let left = self.retry_timeout.saturating_sub(now - *since.get_or_insert(now));
         let may_wait = response.is_token_expired() && self.token.expects_replacement() && !left.is_zero();
         let error = response.to_error(rejected.is_some());
+
         if !is_first {
             if !may_wait {
                 return Err(error);
             }
             self.env.clock.sleep(LAST_RETRY).await;
         }
+
         let error = match self.token.renew(&self.env, rejected).await {
             Ok(true) => return Ok(()),
             Ok(false) => error,
             Err(cause) => error.hint(&cause.message),
         };
+
         if !may_wait {
             return Err(error);
         }

@@ -83,7 +83,8 @@ async fn the_owner_is_remembered_until_it_fails_and_gets_the_token() {
 
 #[tokio::test(start_paused = true)]
 async fn the_token_does_not_follow_a_foreign_redirect() {
-    let (network, foreign) = (Network::new(), "307 Moved\r\nlocation: http://b/login");
+    let network = Network::new();
+    let foreign = "307 Moved\r\nlocation: http://b/login";
     let a = network.serve("a", &[foreign, STORED, foreign, foreign]).await;
     let b = network.serve("b", &[STORED]).await;
     let stream = stream(network.client().token("secret"));

@@ -86,6 +86,7 @@ pub fn explain_tls(cause: &rustls::Error) -> Error {
 fn explain_certificate(error: &CertificateError) -> (ErrorKind, String) {
     use CertificateError::*;
     let untrusted = |text: &str| (ErrorKind::UntrustedCertificate, text.to_owned());
+
     let explanation = match error {
         UnknownIssuer => {
             return untrusted("no trusted CA issued it, or the server omits an intermediate; trust its CA");

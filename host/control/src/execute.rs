@@ -34,6 +34,7 @@ pub fn run(controller: Arc<Controller>, streams: Streams, me: Session) -> BoxFut
 
 async fn run_session(controller: Arc<Controller>, streams: Streams, me: Session) {
     let mut views = controller.metadata.views();
+
     let mut background = JoinSet::new();
     background.spawn(critical("gc", gc::run(controller.clone())));
     background.spawn(critical("orphans", crate::orphans::run(controller.clone())));
@@ -52,6 +53,7 @@ async fn run_session(controller: Arc<Controller>, streams: Streams, me: Session)
     background.spawn(critical("refusal-recheck", recheck::refusals(controller.clone(), me.node)));
     background.spawn(critical("violations", violations::run(controller.clone())));
     background.spawn(critical("auto-rebalance", auto_rebalance::run(controller.clone())));
+
     let mut executor = Executor {
         retired_at: BTreeMap::new(),
         waits: BTreeMap::new(),
@@ -63,9 +65,11 @@ async fn run_session(controller: Arc<Controller>, streams: Streams, me: Session)
         streams,
         me,
     };
+
     loop {
         views.borrow_and_update();
         executor.tick();
+
         let clock = executor.controller.env.clock.clone();
         tokio::select! {
             biased;
@@ -110,9 +114,11 @@ impl Executor {
         for session in unrecovered {
             self.retired_at.entry(session).or_insert(now);
         }
+
         self.controller.movement.look(&view);
         self.controller.movement.refusals.send_modify(|it| it.clear_if_idle(&view, self.me.node));
         self.track_arrivals(&view);
+
         let known_for =
             self.retired_at.iter().map(|(s, retired_at)| (*s, now.saturating_sub(*retired_at))).collect();
         let facts = Facts {
@@ -122,6 +128,7 @@ impl Executor {
             known_for: &known_for,
             arrived: &self.arrived,
         };
+
         self.waits.retain(|_, until| *until > now);
         for action in plan(&facts) {
             if !self.waits.contains_key(&action) && self.busy.insert(action) {

@@ -92,12 +92,14 @@ pub async fn delete_orphans(controller: &Controller, session: Session) -> bool {
     if !is_recovered(&view, session) || !note_reached(controller).await {
         return false;
     }
+
     store::delete_unfinished(&controller.stores.main, session).await;
     let log = match view.retired(session) {
         Some(ended) => delete_log(controller, &view, ended).await,
         // Without a record there is no proof that a WAL was replayed.
         None => true,
     };
+
     let main = &controller.stores.main;
     let after = listed_up_to(&view, session);
     let listed = store::orphans_after(main, session, after, |object| view.accounts_for(object)).await;
@@ -106,6 +108,7 @@ pub async fn delete_orphans(controller: &Controller, session: Session) -> bool {
         Ok(_) => outage.end(),
         Err(why) => outage.fail(controller.env.clock.monotonic(), why),
     }
+
     match listed {
         Ok(orphans) if orphans.is_empty() => log,
         Ok(orphans) => {

@@ -48,11 +48,13 @@ pub async fn plan(
         Some(policy) if policy.needs.load => controller.peers.busiest().await,
         _ => BTreeMap::new(),
     };
+
     let task = controller.env.spawn_blocking(move || {
         let _lock = lock;
         let streams = view.totals().placed + view.totals().opened;
         let busiest = busiest(&traffic);
         let view = view.hypothetical(policy, settings, |id| is_sampled(id, streams) || busiest.contains(&id));
+
         let recorder = FailureRecorder { planner: Planner(&policies), failures: Mutex::default() };
         let none = ClusterTraffic::default();
         let (built_in, _) = headwater_policy::builtin();
@@ -63,6 +65,7 @@ pub async fn plan(
             damping: None,
             has_time: &has_time,
         };
+
         let mut plan = planner::rebalance(&view, &recorder, &options);
         let forbidden = forbidden(&view, &recorder.planner, &plan, &has_time);
         plan.timed_out |= !has_time();
@@ -75,6 +78,7 @@ pub async fn plan(
             traffic,
         }
     });
+
     match task.await {
         Ok(preview) if preview.plan.timed_out => Err(PlanError::TooSlow),
         Ok(preview) => Ok(preview),

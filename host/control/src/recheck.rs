@@ -24,6 +24,7 @@ pub async fn transfers(controller: Arc<Controller>) {
         if !view.is_enforced() || !metadata.status().is_leader {
             continue;
         }
+
         let pending = view.transfers().filter_map(|stream| Some((stream.clone(), stream.transfer?.target)));
         let unchecked: Vec<_> =
             pending.filter(|(stream, target)| !view.is_approved(stream.id, *target)).collect();
@@ -34,6 +35,7 @@ pub async fn transfers(controller: Arc<Controller>) {
             let check =
                 controller.evaluate(&view, move |view, placement| view.permits(placement, &stream, target));
             let Ok(Err(reason)) = check.await else { continue };
+
             // An operator may have replaced the transfer in the meantime.
             let unchanged = metadata.view().history(id) == view.history(id);
             if unchanged

@@ -31,6 +31,7 @@ pub async fn watch_store(controller: Arc<Controller>, streams: Streams) {
         durable: streams.wal().durable(),
         retries: stores.all().map(|store| store.counters().snapshot().retries).sum(),
     };
+
     let mut before = traffic();
     let mut tests = Tests::default();
     let mut test_until = Duration::ZERO;
@@ -39,6 +40,7 @@ pub async fn watch_store(controller: Arc<Controller>, streams: Streams) {
         env.clock.sleep(INTERVAL).await;
         let now = env.clock.monotonic();
         let after = traffic();
+
         let was_failing = tests.health() == StoreHealth::Fails;
         // Tests are billed, so an occasional retry starts none.
         let is_failing = after.retries > before.retries && stores.all().any(|store| store.is_failing());
@@ -46,11 +48,13 @@ pub async fn watch_store(controller: Arc<Controller>, streams: Streams) {
         if is_troubled || tests.sample.is_slow() || wants_store_samples(metadata) {
             test_until = now + LINGER;
         }
+
         // Another node's WAL may be failing. An idle one has to write to show whether that is so for all.
         // A single node has no other, and a WAL that grows would keep its successor from restoring.
         if lease.shall_try_store() && !metadata.is_single_node() && after.started == before.durable {
             env.timeout(UPDATE_INTERVAL, streams.wal().prove()).await;
         }
+
         if now < test_until {
             tests.observe_wal(before, after, now);
             tests.run(&controller).await;
@@ -59,6 +63,7 @@ pub async fn watch_store(controller: Arc<Controller>, streams: Streams) {
             report_store(metadata, None, StoreHealth::Nothing);
         }
         before = after;
+
         // One failed test can be any transient error.
         let is_down = was_failing && tests.health() == StoreHealth::Fails;
         if is_down != was_down {

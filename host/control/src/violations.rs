@@ -25,6 +25,7 @@ pub async fn run(controller: Arc<Controller>) {
             movement.balance.lock().violations = None;
             continue;
         }
+
         let constraints_index = view.constraints_index();
         if cache.constraints_index != constraints_index || now >= cache.expires {
             cache = Cache { constraints_index, expires: now + CACHE_TTL, ..Cache::default() };
@@ -32,6 +33,7 @@ pub async fn run(controller: Arc<Controller>) {
         if cache.index == view.index() {
             continue;
         }
+
         let Ok(found) = cache.scan(&controller, &view).await else { continue };
         let streams = found.count;
         let before = movement.balance.lock().violations.replace((constraints_index, found));

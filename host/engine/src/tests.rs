@@ -103,12 +103,14 @@ fn a_flipped_bit_is_reported_or_harmless() {
     let image = world.disk("n1").image();
     let used =
         image[Path::new(PATH)].chunks(4_096).enumerate().filter(|(_, block)| block.iter().any(|it| *it != 0));
+
     let mut reported = 0;
     let mut harmless = 0;
     for offset in used.flat_map(|(block, _)| [9, 25].map(|within| block * 4_096 + within)) {
         world.kill("n1");
         world.disk("n1").restore(image.clone());
         world.disk("n1").damage(Path::new(PATH), |bytes| bytes[offset] ^= 1);
+
         let read = reopen(&world).and_then(|(engine, base, note)| {
             let failure = Arc::new(OnceLock::new());
             let seen = failure.clone();
@@ -127,6 +129,7 @@ fn a_flipped_bit_is_reported_or_harmless() {
             }
         }
     }
+
     assert!(reported >= 10 && harmless >= 4, "{reported} reported, {harmless} harmless");
 }
 

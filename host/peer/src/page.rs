@@ -115,6 +115,7 @@ impl PageRequest {
                 messages: Vec::new(),
             });
         }
+
         let unit = Unit::of(&info.content_type);
         let limit = u64::from(self.limit);
         let retained = |position: Position| position.max(info.start);
@@ -128,6 +129,7 @@ impl PageRequest {
             let from = retained(Position(end.0.saturating_sub(limit * ROW)));
             (Selection { from: Some(from), ..whole }, u64::MAX)
         };
+
         let mut read = streams.read_history(self.stream, selection, bytes).await?;
         let (messages, next) = split(&mut read, unit, self.limit as usize, extent).await?;
         Ok(Page {
@@ -153,6 +155,7 @@ async fn split(
     let mut message = at(read.start);
     let mut next = read.start;
     let mut boundaries = Boundaries::default();
+
     while messages.len() < limit
         && let Some(mut piece) = read.body.try_next().await?
     {
@@ -164,6 +167,7 @@ async fn split(
             };
             let stored = piece.split_to(end.unwrap_or(piece.len()));
             next.0 += stored.len() as u64;
+
             let mut part = &stored[..];
             if unit == Some(Unit::Message) {
                 part = &part[..part.len() - usize::from(end.is_some())];
@@ -176,6 +180,7 @@ async fn split(
             }
         }
     }
+
     messages.extend((message.start < next).then_some(message));
     Ok((messages, next))
 }

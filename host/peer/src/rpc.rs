@@ -116,6 +116,7 @@ impl Rpc {
         if let Some(id) = path.strip_prefix(ENDING) {
             return id.parse().ok().map(|id| Rpc::Ending(StreamId(id)));
         }
+
         match path {
             READY => Some(Rpc::ReadyPolicies),
             SETTLED => Some(Rpc::Settled),

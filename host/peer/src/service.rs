@@ -88,6 +88,7 @@ async fn serve(
     request: Request<impl http_body::Body<Data = Bytes> + Unpin>,
 ) -> Response<ForwardBody> {
     let Some(rpc) = Rpc::parse(request.uri().path()) else { return unsupported() };
+
     match rpc {
         Rpc::ReadyPolicies => response(Some(service.ready_policies())),
         Rpc::Settled => response(service.settled_since()),

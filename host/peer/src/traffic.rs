@@ -89,6 +89,7 @@ fn attribute(rows: &[Row], reporters: &BTreeSet<NodeId>) -> Option<Traffic> {
             let rows = rows.iter().filter(|row| row.sender.is_some() == is_sent);
             rows.fold(0.0, |sum, row| sum + f64::from(field(&row.flow)))
         };
+
         let server = rows[0].server;
         // Only the senders know what a failed node served.
         let is_lost = !reporters.contains(&server);
@@ -97,6 +98,7 @@ fn attribute(rows: &[Row], reporters: &BTreeSet<NodeId>) -> Option<Traffic> {
             bytes: sum(is_lost, |flow| flow.bytes),
             readers: sum(false, |flow| flow.readers as f32),
         };
+
         let appends = sum(true, |flow| flow.appends);
         let bytes = sum(true, |flow| flow.bytes);
         let reads = sum(true, |flow| flow.reads);
@@ -105,6 +107,7 @@ fn attribute(rows: &[Row], reporters: &BTreeSet<NodeId>) -> Option<Traffic> {
         let byte_share =
             if append_share < 1.0 && bytes > 0.0 { share(bytes, served.bytes) } else { append_share };
         let read_share = share(reads, sum(false, |flow| flow.reads));
+
         for row in rows {
             let Some(sender) = row.sender else { continue };
             let of_appends = ratio(row.flow.appends.into(), appends);
@@ -116,6 +119,7 @@ fn attribute(rows: &[Row], reporters: &BTreeSet<NodeId>) -> Option<Traffic> {
             };
             add(&mut traffic, sender, rates);
         }
+
         let direct = Rates {
             appends: served.appends * (1.0 - append_share),
             bytes: served.bytes * (1.0 - byte_share),
@@ -123,6 +127,7 @@ fn attribute(rows: &[Row], reporters: &BTreeSet<NodeId>) -> Option<Traffic> {
         };
         add(&mut traffic, server, direct);
     }
+
     (traffic.total.appends >= MIN_APPENDS || traffic.total.readers > 0.0).then_some(traffic)
 }
 

@@ -41,6 +41,7 @@ fn place(c: &mut Criterion) {
         proposer: NodeId(1),
         proposer_labels: BTreeMap::new(),
     };
+
     let mut group = c.benchmark_group("place");
     for size in [3_u64, 100, 1000] {
         let candidates: Vec<_> = (1..=size)
@@ -55,6 +56,7 @@ fn place(c: &mut Criterion) {
         group.bench_with_input(BenchmarkId::new("component", size), &candidates, |b, candidates| {
             b.iter(|| policies.place(builtin().0, &subject, black_box(candidates)))
         });
+
         let plain: Vec<_> = candidates
             .iter()
             .map(|c| sdk::Candidate {
@@ -70,6 +72,7 @@ fn place(c: &mut Criterion) {
         });
     }
     group.finish();
+
     assert_eq!(policies.counters().fallbacks(), 0, "no call fell back");
 }
 
@@ -115,6 +118,7 @@ fn worst(c: &mut Criterion) {
         proposer_labels: BTreeMap::new(),
     };
     let candidate = Candidate { id: NodeId(1), slots: 1, assigned: 0, labels: BTreeMap::new(), load: None };
+
     let mut group = c.benchmark_group("worst");
     group.sample_size(10);
     let loops = |entry| hostile(entry, Deed::Loop, When::Provoked).expect("made");
@@ -123,6 +127,7 @@ fn worst(c: &mut Criterion) {
         group.bench_function(BenchmarkId::new("place", name), |b| {
             b.iter(|| policies.place(digest, &subject, std::slice::from_ref(&candidate)))
         });
+
         policies.set_active(with(make(Entry::Route))).expect("ready");
         group.bench_function(BenchmarkId::new("route", name), |b| {
             b.iter(|| {

@@ -233,11 +233,13 @@ fn validate_with(
     let mut standard = load(code, budget, Limits::STANDARD)?;
     standard.console = console;
     let description = describe(&strict)?;
+
     let (prepared, missing_config) = match config::prepare(&standard, config.unwrap_or(&Config::default())) {
         // A push has no configuration. The activation runs the inputs instead.
         Err(ConfigError::Missing(message)) if config.is_none() => (Default::default(), Some(message)),
         result => (result.map_err(CheckError::from)?, None),
     };
+
     let exports = exports(&strict);
     let configurable = strict.is_configurable();
     let strict = strict.with(prepared.clone());
@@ -246,6 +248,7 @@ fn validate_with(
         Some(_) => FuelUsed::default(),
         None => validation::run(&strict, &standard, nodes, description.needs, time)?,
     };
+
     Ok(Checked {
         report: Report { description, exports, size, place_fuel, route_fuel },
         configurable,
@@ -357,6 +360,7 @@ pub(crate) fn describe(linked: &Linked) -> Result<Description, CheckFailure> {
                 fault: Some(fault),
             }
         })?;
+
     let word = |text: &str, max: usize| {
         let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.+".contains(c);
         !text.is_empty() && text.len() <= max && text.chars().all(allowed)

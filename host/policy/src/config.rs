@@ -101,6 +101,7 @@ pub(crate) fn prepare(linked: &Linked, config: &Config) -> PrepareResult {
     if !linked.is_configurable() && config.is_empty() {
         return Ok(Arc::default());
     }
+
     print_prepare(linked, config);
     let mut store = Guest::store(linked.engine(), Limits::STANDARD.memory, PREPARE);
     let instance = linked.instantiate(&mut store);
@@ -108,6 +109,7 @@ pub(crate) fn prepare(linked: &Linked, config: &Config) -> PrepareResult {
         let message = "the policy implements headwater:policy@0.2.0, which takes no configuration";
         return Err(ConfigError::Invalid(message.to_owned()));
     };
+
     store.set_hostcall_fuel(2 * MAX_PREPARED_BYTES);
     let result = policy.headwater_policy_about().call_describe(&mut store).and_then(|about| {
         Ok((about.needs, policy.headwater_policy_configuration().call_prepare(&mut store, config.text())?))
@@ -115,6 +117,7 @@ pub(crate) fn prepare(linked: &Linked, config: &Config) -> PrepareResult {
     let (needs, result) = check_call(&mut store, result)?;
     let prepared = result.map_err(|message| rejection(config, &message))?;
     check_size("its prepared form", prepared.data.len(), MAX_PREPARED_BYTES)?;
+
     let needs_request = prepared.uses_request && needs.contains(v3::about::Needs::REQUEST);
     let mut headers = if needs_request { prepared.headers } else { Vec::new() };
     headers.iter_mut().for_each(|name| name.make_ascii_lowercase());
@@ -124,6 +127,7 @@ pub(crate) fn prepare(linked: &Linked, config: &Config) -> PrepareResult {
     let [path, host, client] =
         [Fields::PATH, Fields::HOST, Fields::CLIENT].map(|field| prepared.fields.contains(field));
     let fields = RequestFields { path, host, client };
+
     let inputs = linked.extension(&mut store).and_then(|extension| {
         extension.map_or(Ok(Inputs::default()), |it| context::wanted(&mut store, &it, config.text()))
     });

@@ -54,11 +54,13 @@ impl Call {
         if state.policy_settings().can_refuse {
             subject.name = canonical_name(&stream.name).into();
         }
+
         let is_counted = matches!(stream.ownership, Ownership::Placed(_) | Ownership::Opened(_));
         let owner = stream.ownership.last_node().filter(|_| is_counted);
         if let Some(owner) = candidates.iter_mut().find(|it| Some(it.id) == owner) {
             owner.assigned = owner.assigned.saturating_sub(1);
         }
+
         let trigger = match event.trigger {
             Trigger::Manual | Trigger::Forced => Trigger::Rebalance,
             other => other,

@@ -17,6 +17,7 @@ const MAX_LISTED: u64 = 5_000;
 /// Rejects a component with unmetered work. Call this before running any of its code.
 pub fn all_is_metered(component: &[u8]) -> Result<(), CheckError> {
     check_header(component)?;
+
     let unreadable = |error: BinaryReaderError| CheckError::Malformed(error.to_string());
     let mut depth = 0;
     let mut imports = Vec::new();
@@ -50,6 +51,7 @@ pub fn all_is_metered(component: &[u8]) -> Result<(), CheckError> {
             _ => {}
         }
     }
+
     match found {
         // Imports must be lowered too, so report them first as the more useful error.
         _ if !imports.is_empty() => Err(CheckError::Imports(imports)),

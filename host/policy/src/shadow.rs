@@ -222,6 +222,7 @@ impl Shadow {
         let candidates = state.candidates(needs);
         let previous = stream.ownership.last_node();
         let trigger = state.trigger_for(stream);
+
         let inputs = if state.version() >= V16 { self.placement.inputs() } else { Inputs::default() };
         let group = inputs.groups.then(|| context::group(&self.placement, Limits::STANDARD, &subject.name));
         let result = group.unwrap_or(Ok(None)).and_then(|group| {
@@ -236,6 +237,7 @@ impl Shadow {
             };
             placement::place_in_group(&self.placement, Limits::STANDARD, input)
         });
+
         let is_v3 = self.placement.linked().is_configurable();
         // In 0.3.0, "no preference" is a regular verdict, so its effect is compared.
         let default = least_ratio::choose(&candidates).filter(|_| is_v3);
@@ -251,6 +253,7 @@ impl Shadow {
             Err(fault) if is_v3 => (fault.cause.as_str(), fault.to_string()),
             Err(fault) => failed(fault.cause),
         };
+
         let asked = format!("place {} for node {}", stream.name, self.here);
         Ok(Some((kind, Example { asked, decided: format!("node {node}"), candidate })))
     }

@@ -46,6 +46,7 @@ pub(crate) fn run(
     // Interface 0.3.0 guarantees at least one candidate.
     let smallest = usize::from(strict.linked().is_configurable());
     let mut triggers = TRIGGERS.into_iter().cycle();
+
     for size in [0, 1, 2, 3, 7, nodes, largest].into_iter().filter(|size| *size >= smallest) {
         for (variant, trigger) in (0..4).zip(&mut triggers) {
             check_deadline(time)?;
@@ -61,6 +62,7 @@ pub(crate) fn run(
                 trigger,
                 context: Some(&context),
             };
+
             let call = format!("placing a stream on one of {size} nodes");
             let place = |program, limits| {
                 placement::place(program, limits, input).map_err(|fault| check_error(&call, &fault))
@@ -76,6 +78,7 @@ pub(crate) fn run(
             used.place_fuel = used.place_fuel.max(result.fuel);
         }
     }
+
     standard.linked().start_output_section();
     used.route_fuel = routes(strict, standard, time)?;
     Ok(used)
@@ -117,15 +120,18 @@ pub(crate) fn context_of(
     });
     let other = NodeId(candidates.last().map_or(1, |it| it.id.0 + 1));
     let nodes = nodes.chain([NodeContext { id: other, ..NodeContext::default() }]).collect();
+
     let is_planned = matches!(trigger, Trigger::Drain | Trigger::Shutdown | Trigger::Rebalance);
     let traffic = (inputs.traffic && is_planned).then(|| {
         let via = candidates.iter().step_by(2).map(|it| (it.id, rates(it)));
         let via: Vec<_> = via.chain(candidates.first().map(|it| (other, rates(it)))).collect();
         Traffic { total: via.iter().fold(Rates::default(), |sum, (_, rates)| sum + *rates), via }
     });
+
     let home = [None, candidates.first().map(|it| it.id), Some(other)][variant as usize % 3];
     let streams = home.map_or(0, |_| 5);
     let group = group.map(|prefix| Group { prefix, streams, home, traffic: traffic.clone() });
+
     let cause = match trigger {
         Trigger::FirstUse if variant == 0 => decision::Cause::Read,
         Trigger::FirstUse => decision::Cause::Write,
@@ -160,6 +166,7 @@ pub(crate) fn case(size: usize, variant: u64, needs: Needs) -> (Subject, Vec<Can
         ]),
         false => BTreeMap::new(),
     };
+
     let candidates = (0..size as u64)
         .map(|i| {
             let spread = (i + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ variant;
@@ -177,6 +184,7 @@ pub(crate) fn case(size: usize, variant: u64, needs: Needs) -> (Subject, Vec<Can
             Candidate { id: NodeId(1 + i * (1 + variant)), slots, assigned, labels: label(i), load }
         })
         .collect();
+
     let name = format!("/tenant-{variant}/{}", "streams%20with/a-name/".repeat(variant as usize * 4));
     let subject = Subject {
         id: StreamId(1 + variant * 1_000_003),

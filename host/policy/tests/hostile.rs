@@ -96,6 +96,7 @@ fn routing_trap_replaces_the_instance() {
         let cause = routing_cause(deed, cause);
         let digest = with(&policies, hostile(Entry::Route, deed, When::Provoked).expect("made"));
         policies.set_active(digest).expect("ready");
+
         let before = policies.counters();
         for round in 0..300 {
             // One request in a hundred is on node 3, which triggers the fault.
@@ -109,6 +110,7 @@ fn routing_trap_replaces_the_instance() {
             };
             assert_eq!(routed, expected, "{deed:?}");
         }
+
         let after = policies.counters();
         assert_eq!(after.route_fallback(cause) - before.route_fallback(cause), 3, "{deed:?}");
         assert_eq!(after.routing_discarded - before.routing_discarded, 3, "{deed:?}");
@@ -374,6 +376,7 @@ fn memory_cannot_exceed_the_limit() {
         let grown = format!("(memory.grow (i32.const {pages}))");
         good.replace(answer, &format!("(if (i32.eq {grown} (i32.const -1)) (then unreachable)) {answer}"))
     };
+
     // 65535 pages or more cannot be addressed, 1100 exceed the limit, and 16 are allowed.
     for (pages, allowed) in [("16", true), ("1100", false), ("65535", false), ("65536", false), ("-1", false)]
     {
@@ -382,6 +385,7 @@ fn memory_cannot_exceed_the_limit() {
         assert_eq!(placed == Choice::Fault, !allowed, "{pages} pages: {placed:?}");
     }
     assert_eq!(policies.counters().waits, 0, "never treated as a host error");
+
     for (pages, names_limit) in [("1100", true), ("16", false)] {
         let trapping = grow(pages).replace(answer, "unreachable");
         let trial =
@@ -390,6 +394,7 @@ fn memory_cannot_exceed_the_limit() {
         let failure = &trial.problems()[0];
         assert_eq!(failure.ends_with("out of memory: the memory limit is 64 MiB"), names_limit, "{failure}");
     }
+
     // Nodes of earlier releases must record the same reason.
     let verdict = policies.decide(&PlaceRequest {
         policy: with(&policies, component(&world().expect("world"), &grow("1100")).expect("made")),
@@ -401,6 +406,7 @@ fn memory_cannot_exceed_the_limit() {
         context: None,
     });
     assert_eq!(verdict, Verdict::Fault("wasm trap: wasm `unreachable` instruction executed".into()));
+
     // A component whose initial memory is too large is rejected.
     let large =
         module(Entry::Place, Deed::NoAnswer, When::Always).replace("\"memory\") 1)", "\"memory\") 2000)");

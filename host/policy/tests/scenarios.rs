@@ -106,6 +106,7 @@ fn largest_rules_fit_the_fuel_limit() {
     let labels = repeat(16, &|n| format!("label-{n} = 'd',"));
     let nodes = repeat(100, &|n| format!("{{ id = {}, labels = {{ {labels} }} }},", n + 1));
     let path = format!("/{}255/{}", "%61".repeat(123), "%62".repeat(1200));
+
     for (config, reason, route) in [
         (
             repeat(1024, &|n| format!("[[place]]\nprefix = '/{n}/'\nrequire = {{ kind = 'gpu-{n}' }}\n")),
@@ -151,6 +152,7 @@ fn largest_rules_fit_the_fuel_limit() {
             expect = {{ {route} = 2 }}
             "#
         );
+
         let suite = Suite::parse(&text).unwrap();
         for outcome in suite.run(&rules.configured(&suite.config()).unwrap()).unwrap() {
             assert!(outcome.passed(), "{}: {:?}", outcome.name, outcome.lines);

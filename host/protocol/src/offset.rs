@@ -331,6 +331,7 @@ mod tests {
             let Ok(Offset::Token(next)) = parse(&encode(lineage, Position(at))) else { panic!() };
             Err(BadOffset::Lost { next })
         };
+
         for at in [0, 10] {
             assert_eq!(read(&before, at), Ok(Position(at)));
         }
@@ -343,6 +344,7 @@ mod tests {
         assert_eq!(read(&once, 31), lost(&once, 30));
         assert_eq!(read(&after, 31), Ok(Position(31)));
         assert_eq!(read(&StreamId(7).into(), 31), Err(BadOffset::Alien));
+
         // A fork that lost its first own records resumes from the end of its inherited data.
         let inherited = [(Position(10), StreamId(2)), (Position(10), StreamId(1))];
         let fork =
@@ -368,6 +370,7 @@ mod tests {
         let long = "0".repeat(1024);
         let forty = "1".repeat(40);
         let upper = encode(&StreamId(7).into(), Position(0xabcdef)).to_uppercase();
+
         for text in [
             "",
             "-2",

@@ -269,6 +269,7 @@ async fn check_no_quorum(env: &Env, store: &Store, generation: Generation, secre
     if archive_of(store, generation).is_superseded().await? {
         return Ok(());
     }
+
     let peers = store.scoped_to(generation.cluster).peers().await?;
     let deadline = env.clock.monotonic() + ELECTION_TIMEOUT;
     loop {
@@ -277,6 +278,7 @@ async fn check_no_quorum(env: &Env, store: &Store, generation: Generation, secre
             probes.push(probe_peer(env, ClusterId(generation.cluster), secret, address));
         }
         let probes = join_all(probes).await;
+
         for ((node, address), probe) in peers.iter().zip(&probes) {
             match probe {
                 PeerProbe::Quorum => bail!(
@@ -294,6 +296,7 @@ async fn check_no_quorum(env: &Env, store: &Store, generation: Generation, secre
                 PeerProbe::Absent | PeerProbe::Running => {}
             }
         }
+
         if !probes.contains(&PeerProbe::Running) || env.clock.monotonic() >= deadline {
             return Ok(());
         }

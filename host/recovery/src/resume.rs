@@ -42,6 +42,7 @@ async fn is_ahead(
         None => wal.locate(&store).await?,
     };
     let Some(range) = range else { return Ok(false) };
+
     let mut has_unknown_open = false;
     let mut last_segment = None;
     let visit = |group: &Replayed| {
@@ -55,6 +56,7 @@ async fn is_ahead(
         }
     };
     wal.scan(&store, &range, visit).await?;
+
     match last_segment {
         Some(segment) if !has_unknown_open => Ok(!archiver.has_recent_segment(&segment).await?),
         _ => Ok(has_unknown_open),

@@ -56,6 +56,7 @@ impl Target {
         if !url.username().is_empty() || url.password().is_some() {
             return Err(Forbidden::Credentials);
         }
+
         // The parser has already normalized IP forms such as `0x7f.1` and `2130706433`.
         let (host, ip) = match url.host() {
             Some(Host::Domain(name)) => (name.trim_end_matches('.').to_ascii_lowercase(), None),
@@ -63,6 +64,7 @@ impl Target {
             Some(Host::Ipv6(ip)) => (ip.to_string(), Some(IpAddr::V6(ip))),
             None => return Err(Forbidden::Malformed("missing host".to_owned())),
         };
+
         let is_local = host == "localhost" || host.ends_with(".localhost") || ip.is_some_and(is_loopback);
         match ip {
             _ if is_local && !loopback => return Err(Forbidden::Loopback(host)),
@@ -72,6 +74,7 @@ impl Target {
         if !tls && !is_local {
             return Err(Forbidden::NotHttps);
         }
+
         let port = url.port_or_known_default().unwrap_or(443);
         let given = url.port().map(|port| format!(":{port}")).unwrap_or_default();
         let authority = format!("{}{given}", url.host_str().unwrap_or_default());
@@ -161,6 +164,7 @@ mod tests {
         ] {
             assert_eq!(check(ip.parse().unwrap(), false).is_ok(), expected, "{ip}");
         }
+
         assert!(check("127.9.9.9".parse().unwrap(), true).is_ok());
         assert!(check("::1".parse().unwrap(), true).is_ok());
         assert!(check("10.0.0.1".parse().unwrap(), true).is_err(), "the flag allows only loopback");

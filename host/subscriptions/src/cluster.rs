@@ -163,6 +163,7 @@ pub(super) fn positions(
         let offset::Offset::Token(token) = offset::parse(text).map_err(|why| invalid(&why))? else {
             return Err(invalid(&"expected an offset returned by a read"));
         };
+
         let there = view.stream_by_name(&name).filter(|stream| !stream.deleted);
         let is_followed = view.follows(interest, there.map_or(&name, |stream| &stream.name));
         let is_gone = wake.has_outlived_name(is_followed, there.map(|stream| &**stream));
@@ -173,6 +174,7 @@ pub(super) fn positions(
                 return Err(RequestError::Offset(format!("`{path}` is not followed by this subscription")));
             }
         };
+
         let position = match token.position(&offset::Lineage::of(view, stream)) {
             Ok(position) => position,
             Err(_) if is_gone => continue,
@@ -181,6 +183,7 @@ pub(super) fn positions(
         if position > tails.get(&stream.id).map_or(stream.end, |tail| stream.end.max(*tail)) {
             return Err(invalid(&"it is past the end of the stream"));
         }
+
         let furthest = positions.entry(stream.id).or_insert(position);
         *furthest = position.max(*furthest);
     }
@@ -232,12 +235,14 @@ pub(super) mod tests {
         let names = ["/jobs/deleted", "/jobs/again", "/jobs/kept", "/linked", "/foreign"];
         let [deleted, again, kept, linked, foreign] = names.map(|name| cluster.open_stream(ME, name));
         let id = woken(&mut cluster, kept);
+
         for stream in [deleted, again] {
             cluster.propose(ME, Command::DeleteStream { stream, epoch: StreamEpoch(1) });
         }
         cluster.open_stream(ME, "/jobs/again");
         let unlink = Subscribe::Unlink { subscription: id, path: "linked".into() };
         cluster.propose(ME, Command::Subscribe(unlink));
+
         let view = cluster.state.view();
         let subscription = view.subscription(id).unwrap();
         let tails = vec![(kept, Position(5))];
@@ -246,6 +251,7 @@ pub(super) mod tests {
                 acks.iter().map(|(path, offset)| ((*path).to_owned(), offset.clone())).collect();
             positions(&view, &subscription.interest, subscription.wake.as_ref().unwrap(), &acks, &tails)
         };
+
         let good = [
             ("jobs/deleted", token(deleted, 5)),
             ("jobs/again", token(again, 5)),
@@ -253,6 +259,7 @@ pub(super) mod tests {
             ("jobs/kept", token(kept, 5)),
         ];
         assert_eq!(read(&good).unwrap(), [(kept, Position(5))].into());
+
         for bad in
             [("foreign", token(foreign, 0)), ("jobs/kept", token(foreign, 5)), ("jobs/kept", token(kept, 6))]
         {

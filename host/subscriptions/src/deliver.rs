@@ -57,12 +57,14 @@ impl Inner {
         let Some((subscription, wake)) = present.and_then(|it| it.wake.clone().map(|wake| (it, wake))) else {
             return;
         };
+
         fail_point!("subscription.deliver");
         let delivered = match &subscription.delivery {
             Delivery::Webhook(url) => self.call_webhook(&subscription, &wake, url).await,
             Delivery::WakeStream(path) => self.write(streams, &subscription, &wake, path).await,
         };
         fail_point!("subscription.delivered");
+
         let now_ms = self.agreed_ms().await;
         let again_ms = |now_ms| {
             let failures = subscription.retry.map_or(0, |retry| retry.failures);
@@ -88,6 +90,7 @@ impl Inner {
                 Subscribe::Failed { subscription: id, generation, again_ms }
             }
         };
+
         let mut outcome = log::settle(&*self.log, &self.env, Command::Subscribe(command)).await;
         if outcome.as_ref().is_ok_and(wake_still_pending) {
             tracing::warn!(%id, generation, ?outcome, "wake result was rejected; scheduling redelivery");
@@ -109,6 +112,7 @@ impl Inner {
         let key = self.key().await.map_err(|why| why.to_string())?;
         let tails = self.tails(&subscription.interest).await;
         let now_ms = self.agreed_ms().await;
+
         let view = self.log.view();
         let streams = listed_streams(&view, subscription, &tails);
         let base = shown::base(&view, &subscription.origin, &self.address);
@@ -122,11 +126,13 @@ impl Inner {
         });
         let body = Bytes::from(body.to_string());
         drop(view);
+
         let signature = HeaderValue::try_from(key.sign(&body, now_ms)).map_err(|why| why.to_string())?;
         self.log.archive_observable().await.map_err(|why| why.to_string())?;
         // Stay below the lease, so that the failure is recorded before the wake counts as abandoned.
         let lease_ms = wake.until_ms.saturating_sub(self.agreed_ms().await);
         let limit = Duration::from_millis(lease_ms / 10 * 9).min(WEBHOOK_TIMEOUT);
+
         match self.sender.send(url, signature, body, limit).await {
             Ok(response) => {
                 count(&self.counters.webhooks);
@@ -167,12 +173,14 @@ impl Inner {
             "ts": self.agreed_ms().await,
         });
         drop(view);
+
         self.log.archive_observable().await.map_err(|why| why.to_string())?;
         let waits = || {
             let view = self.log.view();
             let now = view.subscription(subscription.id).and_then(|it| it.wake.as_ref());
             now.is_some_and(|now| now.id == wake.id && !now.delivered)
         };
+
         let until = self.env.clock.monotonic() + EVENT_TIMEOUT;
         loop {
             if !waits() {
@@ -207,12 +215,14 @@ impl Inner {
         let Some(stream) = view.stream_at_path(interest, path).filter(|stream| !stream.deleted) else {
             return Err(EventError::Permanent("stream not found".to_owned()));
         };
+
         let json = is_json(&stream.content_type);
         let placed = match view.effective(stream) {
             // Request placement, because this node may not accept streams.
             Effective::Unplaced | Effective::Closed(_) => streams.place(stream.id).await,
             _ => Ok(None),
         };
+
         let append = Append {
             content_type: Some(stream.content_type.to_string()),
             // A JSON stream stores a comma after each message.
@@ -226,6 +236,7 @@ impl Inner {
             Ok(_) => streams.append_with(stream.id, append, Enforcement::Exempt, None, &|| {}).await,
             Err(error) => Err(error),
         };
+
         match written {
             Ok(appended) => {
                 appended.map(drop).map_err(|exceeded| EventError::Permanent(exceeded.to_string()))

@@ -351,12 +351,14 @@ impl Subscriptions {
         let granted = inner.keys.verify(&view, token, found.id, now_ms).inspect_err(|_| {
             count(&inner.counters.bad_tokens);
         })?;
+
         let present = granted == request.generation && found.generation == request.generation;
         let wake = found.wake.as_ref().filter(|wake| present && shown::wake_id(wake.id) == request.wake);
         let Some(wake) = wake else {
             count(&inner.counters.fenced);
             return Err(SubscriptionError::Fenced { generation: found.generation }.into());
         };
+
         let needs_ends = request.done || !request.acks.is_empty();
         let (tails, complete) = match needs_ends {
             true => inner.ends(&found.interest).await,
@@ -369,6 +371,7 @@ impl Subscriptions {
             inner.barrier().await?;
             acks = read(&tails);
         }
+
         let knows_all = complete && !awaits_recovery(&inner.log.view(), &found.interest);
         let acks = match acks {
             Err(RequestError::Offset(why)) if !knows_all => {
@@ -378,6 +381,7 @@ impl Subscriptions {
             }
             acks => acks?,
         };
+
         let tails = match request.done {
             true => unread(&inner.log.view(), &found, &acks, &tails),
             false => Tails::new(),
@@ -392,6 +396,7 @@ impl Subscriptions {
             tails,
             now_ms,
         };
+
         let response = inner.propose(Subscribe::Ack(ack)).await?.0;
         count(&inner.counters.acks);
         Ok(matches!(response, Subscribed::Woken { .. }))

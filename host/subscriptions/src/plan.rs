@@ -54,6 +54,7 @@ impl Planner {
         let mut carried = Vec::from_iter(view.carried(self.me));
         carried.sort_by_key(|it| it.wake.as_ref().map(|wake| wake.until_ms));
         let mut actions = Vec::from_iter(carried.iter().map(|it| Action::Deliver(it.id, it.generation)));
+
         self.mark_followers(view, ahead);
         let ends = &self.seen;
         self.waiting.retain(|id, streams| {
@@ -68,6 +69,7 @@ impl Planner {
             }
             any
         });
+
         let mut left = view.stranded().chain(view.due_subscriptions(now_ms)).peekable();
         if left.peek().is_some() && leads() {
             actions.extend(left.take(MAX_LEADER_WAKES).map(|it| Action::Wake(it.id, Tails::new())));

@@ -45,6 +45,7 @@ fn stream_owner_wakes_its_subscriptions() {
     let id = subscribe(&mut cluster, "s");
     let mut planner = Planner::new(me);
     assert_eq!(planner.plan(&cluster.state.view(), &[], 1, no_leader_check), []);
+
     let ends = [ahead(stream, 5)];
     let tails = vec![(stream, Position(5))];
     let expected = [Action::Wake(id, tails.clone())];
@@ -54,12 +55,15 @@ fn stream_owner_wakes_its_subscriptions() {
         expected,
         "repeated until the view has the wake"
     );
+
     wake(&mut cluster, me, id, tails, 1);
     assert_eq!(planner.plan(&cluster.state.view(), &ends, 1, no_leader_check), [Action::Deliver(id, 1)]);
+
     let delivered = Subscribe::Delivered { subscription: id, generation: 1, now_ms: 1 };
     cluster.propose(me, Command::Subscribe(delivered));
     let more = [ahead(stream, 9)];
     assert_eq!(planner.plan(&cluster.state.view(), &more, 1, no_leader_check), [], "a worker holds the wake");
+
     // The worker acknowledged only the first five, through another node.
     let acks = [(stream, Position(5))].into();
     let tails = Tails::new();

@@ -32,6 +32,7 @@ pub async fn run(inner: Arc<Inner>, streams: Streams, leads: impl Fn() -> bool) 
     let mut slots = Slots::default();
     let mut tasks = JoinSet::new();
     let clock = inner.env.clock.clone();
+
     loop {
         views.borrow_and_update();
         let began = clock.monotonic();
@@ -41,6 +42,7 @@ pub async fn run(inner: Arc<Inner>, streams: Streams, leads: impl Fn() -> bool) 
         let view = inner.log.view();
         // Lease expiry cannot be evaluated without cluster time.
         let actions = (inner.agreed_ms)().map(|now_ms| planner.plan(&view, &ahead, now_ms, &leads));
+
         for action in actions.into_iter().flatten() {
             let key = match &action {
                 Action::Deliver(id, generation) => (*id, Some(*generation)),
@@ -55,6 +57,7 @@ pub async fn run(inner: Arc<Inner>, streams: Streams, leads: impl Fn() -> bool) 
             if root.as_ref().is_some_and(|root| !slots.try_take(root)) {
                 continue;
             }
+
             busy.insert(key);
             let inner = inner.clone();
             let streams = streams.clone();
@@ -66,6 +69,7 @@ pub async fn run(inner: Arc<Inner>, streams: Streams, leads: impl Fn() -> bool) 
                 (key, root)
             });
         }
+
         let took = clock.monotonic().saturating_sub(began);
         clock.sleep(MIN_DELAY.max(took * SLEEP_RATIO)).await;
         let mut done = tokio::select! {
@@ -75,6 +79,7 @@ pub async fn run(inner: Arc<Inner>, streams: Streams, leads: impl Fn() -> bool) 
             () = streams.news(), if !no_subscriptions => None,
             () = clock.sleep(TICK), if !no_subscriptions => None,
         };
+
         // Reap every finished task, because its subscription cannot be woken again until then.
         while let Some(ended) = done.take().or_else(|| tasks.try_join_next()) {
             match ended {

@@ -53,6 +53,7 @@ pub fn streams(view: &View, subscription: &Subscription, tails: &Tails, limit: u
             pending: end > acked,
         }
     };
+
     let generation = subscription.generation;
     let reported = || {
         let reported = rotate(tails.iter(), generation, limit);
@@ -66,6 +67,7 @@ pub fn streams(view: &View, subscription: &Subscription, tails: &Tails, limit: u
         .is_implicit(StreamId(0))
         .then(|| view.first_followed(&subscription.interest, limit));
     let older = older.into_iter().flatten().filter(|stream| subscription.cursors.is_implicit(stream.id));
+
     let mut seen = BTreeSet::new();
     let mut once = |stream: &&std::sync::Arc<Stream>| !stream.deleted && seen.insert(stream.id);
     let all = unread.chain(news.chain(reported()).map(|(stream, _)| stream)).chain(known).chain(older);
@@ -193,6 +195,7 @@ mod tests {
             let mut cluster = three();
             let busy = ["/jobs/1", "/jobs/2", "/jobs/3"].map(|name| cluster.open_stream(ME, name));
             let subscription = woken(&mut cluster, busy[0]);
+
             let mut seen = BTreeSet::new();
             for generation in 1..=3 {
                 let start = Position(5 * (generation - 1));
@@ -211,10 +214,12 @@ mod tests {
                     let outcome = cluster.propose(ME, Command::Commit { runs, trim: WalSeq(generation) });
                     assert_eq!(outcome, Outcome::Applied(Answer::Refused(Vec::new())));
                 }
+
                 let view = cluster.state.view();
                 let tails = Tails::from(busy.map(|stream| (stream, end)));
                 let shown = streams(&view, view.subscription(subscription).unwrap(), &tails, 1).remove(0);
                 seen.insert(shown.id);
+
                 let wake = u128::from(generation);
                 let ack = Ack {
                     subscription,
@@ -229,6 +234,7 @@ mod tests {
                 let acked = cluster.propose(ME, Command::Subscribe(Subscribe::Ack(ack)));
                 assert!(matches!(acked, Outcome::Applied(_)), "{acked:?}");
             }
+
             assert_eq!(seen, busy.into(), "committed: {committed}");
         }
     }

@@ -82,6 +82,7 @@ async fn open(
             return plaintext(certificate, Box::new(connection), remote).await;
         }
     }
+
     let acceptor = TlsAcceptor::from(certificate.config.load().server.clone());
     match acceptor.accept_with(connection, |session| session.set_buffer_limit(Some(max_buffered))).await {
         Ok(stream) => Ok(Box::new(stream)),

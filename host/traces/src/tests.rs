@@ -24,7 +24,8 @@ async fn start(response: &'static str, sample_ratio: f64) -> (Env, Tracer, Expor
             let _ = connection.read_to_end(&mut Vec::new()).await;
         }
     });
-    let (env, endpoint) = (world.env("node"), "http://collector:4318".parse().unwrap());
+    let env = world.env("node");
+    let endpoint = "http://collector:4318".parse().unwrap();
     let (tracer, exporter) = Tracer::start(&env, NodeId(1), endpoint, sample_ratio).unwrap();
     (env, tracer, exporter)
 }

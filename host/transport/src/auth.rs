@@ -92,12 +92,14 @@ impl Auth {
             value.to_str().ok().map(str::to_owned)
         };
         let reject = |status, text| Err(AuthError { status, text });
+
         let version = take(VERSION);
         let cluster = take(CLUSTER);
         let token = take(TOKEN);
         let to = take(TO);
         let from = take(FROM).as_deref().and_then(sender);
         let max_version = take(MAX_VERSION).and_then(|max| max.parse().ok()).unwrap_or(V14);
+
         let Some(protocol) = version else {
             return reject(StatusCode::BAD_REQUEST, "this is a peer listener".to_owned());
         };
@@ -107,6 +109,7 @@ impl Auth {
             let text = format!("peer protocol {protocol}, this node speaks 1 to {max}");
             return reject(StatusCode::UPGRADE_REQUIRED, text);
         }
+
         match cluster {
             Some(cluster) if cluster == self.cluster.to_string() => {}
             other => {
@@ -115,10 +118,12 @@ impl Auth {
                 return reject(StatusCode::FORBIDDEN, text);
             }
         }
+
         let token = token.unwrap_or_default();
         if !self.accepted_tokens.iter().any(|expected| token.as_bytes().ct_eq(expected.as_bytes()).into()) {
             return reject(StatusCode::UNAUTHORIZED, SECRET_MISMATCH.to_owned());
         }
+
         let current = self.format.current();
         if max_version < current {
             let text = format!(
@@ -128,6 +133,7 @@ impl Auth {
             return reject(StatusCode::UPGRADE_REQUIRED, text);
         }
         self.format.raise(version);
+
         match to {
             Some(to) if to != self.me.to_string() => {
                 let text = format!("this is member {}, not {to}", self.me);

@@ -108,6 +108,7 @@ impl Pool {
     ) -> Result<(StatusCode, Bytes), PeerError> {
         let slot = self.slot(address, lane);
         let mut guard = RequestGuard { pool: self, slot: &slot, responded: false };
+
         let whole = async {
             let mut request = Request::new(full(message));
             *request.method_mut() = Method::POST;
@@ -123,6 +124,7 @@ impl Pool {
             Some(outcome) => outcome,
             None => Err(Failure::Broken(format!("timed out after {timeout:?}"))),
         };
+
         let peer = address.to_owned();
         let failure = match outcome {
             Ok(response) => {
@@ -131,6 +133,7 @@ impl Pool {
             }
             Err(failure) => failure,
         };
+
         count(&self.counters.failures);
         Err(match failure {
             Failure::NotSent(why) => PeerError::NotSent { peer, why },
@@ -150,12 +153,14 @@ impl Pool {
         *request.uri_mut() = uri(&address, &format!("{FORWARD_PREFIX}{path}")).map_err(not_sent)?;
         *request.version_mut() = http::Version::HTTP_2;
         self.auth.sign(request.headers_mut(), Some(peer.member));
+
         let lane = match request.method().as_str() {
             RPC_METHOD => Lane::Bulk,
             "GET" | "HEADWATER-FOLLOW" => Lane::Reads,
             _ => Lane::Forwarded,
         };
         let slot = self.slot(&address, lane);
+
         match self.send_on(&slot, &address, request).await {
             Ok(response) if response.headers().contains_key(REJECTED_HEADER) => {
                 Err(PeerError::Refused { peer: address, why: response.status().to_string() })
@@ -213,6 +218,7 @@ impl Pool {
             *requests += 1;
             return Ok(connection.clone());
         }
+
         count(&self.counters.connects);
         let dial = async {
             let stream = self.env.net.connect(address).await.map_err(|e| e.to_string())?;
@@ -231,12 +237,14 @@ impl Pool {
                 .await
                 .map_err(|e| e.to_string())
         };
+
         let mut severed = slot.severed.subscribe();
         let (sender, connection) = tokio::select! {
             biased;
             _ = severed.wait_for(|severed| *severed) => return Err(CONNECT_TIMED_OUT.to_owned()),
             dialled = dial => dialled?,
         };
+
         let closures = self.closures.clone();
         let address = address.to_owned();
         tokio::spawn(async move {
@@ -246,6 +254,7 @@ impl Pool {
             // There may be no subscriber.
             let _ = closures.send(address);
         });
+
         *slot.responded.lock() = self.env.clock.monotonic();
         *open = Some((sender.clone(), 1));
         Ok(sender)

@@ -89,9 +89,11 @@ impl Resolver {
                 drop(lookup);
             });
         }
+
         let is_first = host.known.lock().addresses.is_empty();
         let timeout = if is_first { FIRST_LOOKUP_TIMEOUT } else { FALLBACK_DELAY };
         let has_timed_out = self.env.timeout(timeout, host.lookup.lock()).await.is_none();
+
         let mut known = host.known.lock();
         if has_timed_out && is_first {
             known.record_failure(

@@ -69,6 +69,7 @@ impl Server {
                 std::future::pending().await
             }
         };
+
         let service = service_fn(|mut request: Request<Incoming>| {
             let server = self.clone();
             let checked = self.auth.check(request.headers_mut());
@@ -81,6 +82,7 @@ impl Server {
                 Ok::<_, Infallible>(response.map(NonEmpty))
             }
         });
+
         let serving = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .initial_stream_window_size(STREAM_WINDOW)
@@ -95,6 +97,7 @@ impl Server {
             .keep_alive_timeout(KEEP_ALIVE)
             .auto_date_header(false)
             .serve_connection(TokioIo::new(connection), service);
+
         tokio::select! {
             biased;
             served = serving => if let Err(error) = served {
@@ -108,7 +111,8 @@ impl Server {
     fn reject_unauthenticated(&self, path: &str, error: AuthError) -> Response<Body> {
         count(&self.counters.refusals);
         // A leader retries several times a second.
-        let (now, mut logged) = (self.env.clock.monotonic(), self.last_rejection.lock());
+        let now = self.env.clock.monotonic();
+        let mut logged = self.last_rejection.lock();
         if !logged.as_ref().is_some_and(|(why, at)| *why == error.text && now < *at + REJECTION_LOG_INTERVAL)
         {
             tracing::warn!(path, why = error.text, "rejected a peer request");

@@ -114,6 +114,7 @@ fn quorum_lost(evidence: &Evidence<'_>) -> Option<ClusterProblem> {
     let here = evidence.here;
     let mut missing = evidence.missing_voters();
     let voters = evidence.voters.len();
+
     if evidence.needs_restore() {
         let lost = nodes(&Vec::from_iter(evidence.lost.nodes().iter().copied()));
         let message = format!(
@@ -125,6 +126,7 @@ fn quorum_lost(evidence: &Evidence<'_>) -> Option<ClusterProblem> {
         );
         return Some(problem(None, error("quorum_lost", message, remedy)));
     }
+
     // Starting a node with its empty directory would not help.
     missing.retain(|node| !evidence.is_lost(*node));
     let message = format!(
@@ -140,6 +142,7 @@ fn quorum_lost(evidence: &Evidence<'_>) -> Option<ClusterProblem> {
     if evidence.durations.get(&Condition::NoLeader) >= Some(&LAST_RESORT_DELAY) {
         remedy = format!("{remedy}. {LAST_RESORT}");
     }
+
     evidence.has_lost_quorum().then(|| problem(None, error("quorum_lost", message, remedy)))
 }
 
@@ -298,6 +301,7 @@ fn from_metadata(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
             "run `headwater verify`, then accept each loss with `headwater stream NAME --accept-loss`";
         error("streams_damaged", format!("records were lost, so appends are rejected for {list}"), remedy)
     });
+
     let doubtful = Vec::from_iter(view.doubtful(evidence.now_ms.saturating_sub(DOUBT_MS)));
     let doubtful = list_streams(view, doubtful.into_iter(), MAX_LISTED_DOUBTS).map(|list| {
         let message =
@@ -306,8 +310,10 @@ fn from_metadata(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
                       or with `headwater stream NAME --accept-loss`";
         warning("appends_in_doubt", message, remedy)
     });
+
     let refused = refused_streams(view);
     let rolled_back = rolled_back(evidence);
+
     let is_excluded = |node: &Node| node.draining || node.slots == 0;
     let sessions = || view.registered_nodes();
     let no_candidate = (sessions().next().is_some() && sessions().all(is_excluded)).then(|| {
@@ -318,6 +324,7 @@ fn from_metadata(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
             "run `headwater undrain ID` or `headwater slots ID 1`, or start another node",
         )
     });
+
     // A new cluster gets its version just before its first node.
     let unfinalized = (view.version() < version::LATEST && view.nodes().next().is_some()).then(|| {
         let current = view.version();
@@ -326,6 +333,7 @@ fn from_metadata(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
         let remedy = "once `headwater upgrade status` shows that all nodes support it, run `headwater upgrade finalize`";
         warning("upgrade_unfinalized", message, remedy)
     });
+
     let findings = [damaged, doubtful, no_candidate, refused, rolled_back, unfinalized].into_iter().flatten();
     // No recovery can finish without a quorum, and its remedy would mislead.
     let recoveries = stuck_recoveries(evidence).filter(|_| !evidence.has_lost_quorum());

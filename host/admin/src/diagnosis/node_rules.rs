@@ -108,24 +108,29 @@ fn store(store: &StoreCondition) -> Vec<Finding> {
             "check the store, its credentials and the network path to it; appends resume by themselves";
         error("store_failing", format!("store requests keep failing: {cause}"), remedy)
     });
+
     let full = store.full.as_ref().map(|cause| {
         let remedy = "give the store more space, or free some with `headwater trim` or `headwater delete`";
         error("store_full", format!("the store is full: {cause}"), remedy)
     });
+
     let slow = store.slow.filter(|_| failing.is_none()).map(|latency| {
         let remedy = "check the load and rate limits of the store, and the network path to it";
         warning("store_slow", format!("the store takes {} for a small request", roughly(latency)), remedy)
     });
+
     let throttled = store.throttled.map(|lasted| {
         let message = format!("the store has been throttling requests (429 or 503) for {}", roughly(lasted));
         let remedy =
             "check the load and rate limits of the store; a higher --wal-interval sends fewer writes";
         warning("store_throttled", message, remedy)
     });
+
     let warned = (!store.warnings.is_empty()).then(|| {
         let remedy = "correct the cause in the database; this clears 10 minutes after it last occurred";
         warning("store_warning", format!("PostgreSQL: {}", store.warnings.join("; ")), remedy)
     });
+
     let credentials = store.credentials.as_ref().map(|cause| {
         let remedy = "check the source of the credentials; the node uses its previous ones until they expire";
         warning(
@@ -134,6 +139,7 @@ fn store(store: &StoreCondition) -> Vec<Finding> {
             remedy,
         )
     });
+
     let versions = store.keeps_versions.then(|| {
         let remedy =
             "add a lifecycle rule that expires noncurrent versions; suspending versioning does not remove them";
@@ -143,11 +149,13 @@ fn store(store: &StoreCondition) -> Vec<Finding> {
             remedy,
         )
     });
+
     let archived = store.archived.as_ref().map(|cause| {
         let remedy = "move the objects of the store back to a class that can be read at once, and exclude its \
                       prefix from the lifecycle rule";
         error("store_archived", cause.clone(), remedy)
     });
+
     [failing, full, archived, slow, throttled, warned, credentials, versions].into_iter().flatten().collect()
 }
 

@@ -115,11 +115,13 @@ fn transient_conditions_are_reported_only_once_they_last() {
                 facts.blocked_transfers = [("refused".into(), 3), ("slow".into(), 1)].into();
             }
         };
+
         let mut early = healthy();
         lasting(&mut early, seconds - 1);
         assert_eq!(findings(&early), [], "{condition:?}");
         assert_eq!(finding(text, |facts| lasting(facts, seconds)), expected);
     }
+
     let contact = |node, seconds| (Condition::Unreachable(NodeId(node)), Duration::from_secs(seconds));
     assert_eq!(unreachable(&[contact(1, 2), contact(2, 3)].into()), [NodeId(2)]);
 }

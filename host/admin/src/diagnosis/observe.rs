@@ -115,6 +115,7 @@ impl Diagnosis {
     async fn monitor_activation(&self) {
         let DiagnosisSources { env, metadata, policies, .. } = &self.sources;
         let active = metadata.view().active_policy().clone();
+
         // Routing switches a moment after placement. Until then, failures belong to the previous configuration.
         let routing_switched = async {
             while !policies.routes_with(&metadata.view()) {
@@ -122,16 +123,19 @@ impl Diagnosis {
             }
         };
         env.timeout(SAMPLE_INTERVAL, routing_switched).await;
+
         loop {
             self.durations();
             self.sources.notices.sample(env.clock.monotonic());
             self.history.lock().record(env.clock.monotonic(), || self.traffic());
+
             let faults = policies.faults(active.policy);
             let since_ms = env.now_ms();
             let replaced = metadata.wait_for(|view| view.active_policy().index != active.index);
             if env.timeout(SAMPLE_INTERVAL, replaced).await.is_some() {
                 return;
             }
+
             // The count alone includes calls that were merely slow, and the log alone includes forecasts.
             let failures = (policies.faults(active.policy) > faults).then(|| policies.failures());
             let recent = failures
@@ -149,7 +153,9 @@ impl Diagnosis {
     /// Samples the current conditions.
     pub(super) fn durations(&self) -> Durations {
         let DiagnosisSources { node, env, metadata, policies, phase, movement, .. } = &self.sources;
-        let (view, status, phase) = (metadata.view(), metadata.status(), phase.borrow().clone());
+        let view = metadata.view();
+        let status = metadata.status();
+        let phase = phase.borrow().clone();
         let is_serving = matches!(phase, Phase::Serving(_));
         let has_served = self.has_served.fetch_or(is_serving, Relaxed);
         let is_waiting = matches!(phase, Phase::Registering | Phase::Probing) && !view.is_removed(*node);
@@ -274,7 +280,8 @@ impl Diagnosis {
     fn policy_facts(&self, view: &View) -> PolicyFacts {
         let policies = &self.sources.policies;
         let active = view.active_policy();
-        let (failure, now) = (self.policy_failure.lock(), self.sources.env.clock.monotonic());
+        let failure = self.policy_failure.lock();
+        let now = self.sources.env.clock.monotonic();
         let failure = failure.as_ref().filter(|it| it.activation == active.index && now < it.expires);
         let violations = self.sources.movement.balance().violations;
         let violations = violations.filter(|(checked_at, _)| *checked_at >= view.constraints_index());

@@ -65,12 +65,14 @@ async fn collect(state: Arc<AdminState>) -> Arc<Survey> {
     let is_known = |node: &NodeId| view.node(*node).is_some() && !view.is_removed(*node);
     let members = metadata.present_nodes().into_iter().filter(is_known);
     let nodes: BTreeSet<NodeId> = members.chain(voters.iter().copied()).chain([state.node]).collect();
+
     let (responses, barrier, lost) = tokio::join!(
         biased;
         join_all(nodes.into_iter().map(|node| request(&state, node))),
         state.env.timeout(BARRIER_TIMEOUT, metadata.barrier()),
         metadata.lost_voters(),
     );
+
     let view = metadata.view();
     let responses = BTreeMap::from_iter(responses);
     let is_current = matches!(barrier, Some(Ok(())));
@@ -85,6 +87,7 @@ async fn collect(state: Arc<AdminState>) -> Arc<Survey> {
         durations: &state.diagnosis.durations(),
         responses: &responses,
     });
+
     if view.quotas().next().is_some() || view.subscription_count() > 0 {
         let nearest = crate::quota_scan::nearest(&state).await.prefixes;
         let findings = state.env.blocking(move || tenant_rules::findings(&view, &nearest)).await;
@@ -92,6 +95,7 @@ async fn collect(state: Arc<AdminState>) -> Arc<Survey> {
             |finding| ClusterProblem { stale: !is_current, ..cluster_rules::problem(None, finding) };
         problems.extend(findings.into_iter().map(problem));
     }
+
     Arc::new(Survey { problems, responses })
 }
 

@@ -52,6 +52,7 @@ pub fn between(old: &Summary, new: &Summary, view: &View) -> Vec<Change> {
     if new.version != old.version {
         changes.push(Change::new("cluster", None, format!("cluster version raised to {}", new.version)));
     }
+
     for (id, node) in &new.nodes {
         let mut texts = node_changes(old.nodes.get(id), node, view);
         match (old.set_aside.get(id), new.set_aside.get(id)) {
@@ -68,6 +69,7 @@ pub fn between(old: &Summary, new: &Summary, view: &View) -> Vec<Change> {
         }
         changes.extend(texts.iter().map(|text| Change::new("node", Some(*id), format!("node {id} {text}"))));
     }
+
     // A session can end and be recovered between two summaries.
     let ended = old.nodes.values().filter_map(Node::session);
     let ended = ended.filter(|session| view.retired(*session).is_some_and(|it| it.why == RetiredBy::Silent));
@@ -75,6 +77,7 @@ pub fn between(old: &Summary, new: &Summary, view: &View) -> Vec<Change> {
         let message = format!("recovered the streams of node {}", session.node);
         changes.push(Change::new("recovery", Some(session.node), message));
     }
+
     let audit = view.audit().filter(|entry| entry.index > old.index);
     changes.extend(audit.filter_map(policy_change).map(|message| Change::new("policy", None, message)));
     changes.extend(moves(view, old.index));

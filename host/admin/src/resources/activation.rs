@@ -41,8 +41,10 @@ pub async fn activate(
     let view = latest_view(&state).await;
     headwater_env::fail_point!(&format!("policy.activate.{}", request.digest));
     let policy = resolve(&view, &request.digest)?;
+
     let mut settings =
         policy_settings::requested(&view, policy, request.config.as_deref(), request.on_failure)?;
+
     let faults = policy_settings::fault_limit(&view, policy, &settings, request.rollback_after);
     if faults.is_some() && policy == Digest::BUILTIN {
         return Err(Problem::bad("`rollback_after` does not apply: the native rule never fails"));
@@ -54,6 +56,7 @@ pub async fn activate(
         ));
     }
     let probation = request.probation.as_deref().map(|text| probation(&view, policy, text)).transpose()?;
+
     let active = view.active_policy();
     if policy == active.policy {
         wait_for_this_node(&state, policy, active.index).await?;
@@ -61,11 +64,13 @@ pub async fn activate(
         wait_for_snapshots(&state, policy, active.index).await?;
         wait_for_compilation(&state, policy).await?;
     }
+
     policy_settings::validate(&state, policy, &settings.config).await?;
     settings.can_refuse = state.policies.is_configurable(policy);
     if request.check || request.survive.is_some() {
         super::rehearsal::check(&state, policy, &settings, request.survive).await?;
     }
+
     // A policy accepts no limit while it is active and fails closed.
     let limit_last =
         faults.is_some() && active.policy == policy && view.policy_settings().on_failure == OnFailure::Refuse;
@@ -73,6 +78,7 @@ pub async fn activate(
         // Proposed even if the view already has this limit, because the view may be stale.
         propose(&state, Command::LimitFaults { policy, faults }).await?;
     }
+
     let after = (policy != Digest::BUILTIN).then_some(active.index);
     let command = match probation {
         Some(period) => {
@@ -90,6 +96,7 @@ pub async fn activate(
     if limit_last {
         propose(&state, Command::LimitFaults { policy, faults }).await?;
     }
+
     response.0.warnings = policy_settings::warnings(&state, policy, &settings.config).await;
     for warning in &response.0.warnings {
         tracing::warn!(%policy, %warning, "the active policy warns about its configuration");
@@ -167,6 +174,7 @@ async fn switch(
     command: Command,
 ) -> Result<Json<ActivePolicy>, Problem> {
     propose(state, command).await?;
+
     let deadline = state.env.clock.monotonic() + STEP_TIMEOUT;
     loop {
         let view = state.metadata.view();
@@ -177,6 +185,7 @@ async fn switch(
             });
             return Err(Problem::conflict(format!("{cause}; {} is active", active_label(state))));
         }
+
         // The response explains why a policy cannot route.
         if state.policies.routes_with(&view) || state.policies.cannot_route(&view) {
             break;
@@ -188,6 +197,7 @@ async fn switch(
         }
         state.env.clock.sleep(SWITCH_POLL_INTERVAL).await;
     }
+
     let active = describe(state, policy);
     tracing::info!(name = %active.name, %policy, "policy activated");
     Ok(Json(active))

@@ -33,6 +33,7 @@ pub async fn get(LocalNode(state): LocalNode) -> Json<Cluster> {
         ConsistencyStatus::Unsettled => Consistency::Unresolved,
         ConsistencyStatus::Apart => Consistency::Diverged,
     };
+
     Json(Cluster {
         cluster: status.cluster.to_string(),
         node: state.node.0,

@@ -38,6 +38,7 @@ pub async fn get(
         Some(id) => Some(explain_node(&state, &view, Stream::clone(stream), NodeId(id)).await?),
         None => None,
     };
+
     let subject = stream.clone();
     let here = state.node;
     let traffic = state.controller.traffic(&view).await.unwrap_or_default();
@@ -46,6 +47,7 @@ pub async fn get(
     });
     let (evaluation, group) = evaluation.await.ok().unzip();
     let (now, violation) = evaluation.unzip();
+
     let mut described = streams::describe(&view, stream);
     streams::add_uncommitted_close(&state, stream, &mut described).await;
     Ok(Json(Explanation {

@@ -40,11 +40,13 @@ static VALIDATION_LOCK: Mutex<()> = Mutex::const_new(());
 )]
 pub async fn list(LocalNode(state): LocalNode) -> Json<PolicyList> {
     let (compiled, faults) = tokio::join!(biased; state.peers.ready_policies(), state.peers.policy_faults());
+
     // Only one node sees a fault in a drain. A sum would count a failed placement once for every node.
     let most_faults = |policy: Digest| {
         let counts = faults.values().flatten().filter_map(|counts| counts.get(&policy).copied());
         counts.fold(state.policies.faults(policy), u64::max)
     };
+
     let view = state.metadata.view();
     let nodes = |policy: Digest, is_ready: bool| {
         let responses = compiled.iter().filter_map(|(node, result)| Some((node.0, result.as_ref().ok()?)));
@@ -63,6 +65,7 @@ pub async fn list(LocalNode(state): LocalNode) -> Json<PolicyList> {
         faults: most_faults(policy.digest),
         rollback_after: policy.fault_limit,
     });
+
     let active = view.active_policy();
     Json(PolicyList {
         active: active.policy.to_string(),
@@ -141,6 +144,7 @@ pub async fn store(
     if FuelBudget::of(&component) != Ok(FuelBudget::STANDARD) {
         policy_settings::require_version(&*latest_view(state).await, V16, "a policy with a fuel budget")?;
     }
+
     let Report { description, size, .. } = checked.report;
     let digest = headwater_policy::digest_of(&component);
     let built_in = headwater_policy::builtin().0;
@@ -150,6 +154,7 @@ pub async fn store(
             "`{name}` is the built-in policy: push this one under another name"
         )));
     }
+
     let removed = make_room(state, Upload { name: &name, digest, bytes: component.len() }).await?;
     let command = Command::PutPolicy {
         name: name.as_str().into(),
@@ -159,6 +164,7 @@ pub async fn store(
     };
     propose(state, command).await?;
     tracing::info!(%name, %digest, "policy pushed");
+
     let pushed = PushedPolicy {
         digest: digest.to_string(),
         name,
@@ -251,6 +257,7 @@ pub fn resolve(view: &View, reference: &str) -> Result<Digest, Problem> {
     if reference == "native" || reference == Digest::BUILTIN.to_string() {
         return Ok(Digest::BUILTIN);
     }
+
     let has_prefix =
         |digest: &Digest| reference.len() >= MIN_DIGEST_PREFIX && digest.to_string().starts_with(reference);
     let matches: Vec<_> = view.policies().map(|policy| policy.digest).filter(has_prefix).collect();

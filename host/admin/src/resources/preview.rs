@@ -44,6 +44,7 @@ pub async fn run(
     let settings = policy_settings::requested(&view, policy, request.config.as_deref(), None)?;
     let settings = policy_settings::prepare(&state, &view, policy, settings).await?;
     let warnings = policy_settings::warnings(&state, policy, &settings.config).await;
+
     let is_active = policy == view.active_policy().policy && settings == *view.policy_settings();
     let (rehearsal, outages) = if is_active {
         (None, rehearsal::active_outages(&state, &view).await?)
@@ -53,6 +54,7 @@ pub async fn run(
         let outages = step.outages.clone();
         (Some(step), outages)
     };
+
     let (_guard, has_time) = deadline::start(&state.env);
     let preview =
         preview::plan(&state.controller, policy, settings, has_time).await.map_err(|error| match error {
@@ -61,6 +63,7 @@ pub async fn run(
                 Problem::conflict("timed out previewing the policy: it is too slow to rebalance with")
             }
         })?;
+
     let totals = view.totals();
     let described = describe(policy, totals.placed + totals.opened, &preview, warnings);
     Ok(Json(Preview { rehearsal, outages, ..described }))
@@ -72,10 +75,12 @@ fn describe(policy: Digest, streams: u64, preview: &preview::Preview, warnings: 
     let assigned: Vec<(NodeId, &Stream)> =
         registered().flat_map(|node| streams_on(view, node.id).map(|stream| (node.id, stream))).collect();
     let groups = largest_groups(assigned.iter().map(|(_, stream)| &*stream.name));
+
     let empty = vec![0; groups.len() + 1];
     let node =
         |id: NodeId, slots| PreviewNode { id: id.0, slots, before: empty.clone(), after: empty.clone() };
     let mut nodes: BTreeMap<_, _> = registered().map(|it| (it.id, node(it.id, it.slots))).collect();
+
     let planned: BTreeMap<_, _> =
         plan.steps.iter().map(|it| (it.transfer.stream, it.transfer.target)).collect();
     let target = |owner: NodeId, stream: &Stream| {
@@ -87,16 +92,19 @@ fn describe(policy: Digest, streams: u64, preview: &preview::Preview, warnings: 
         nodes.entry(*owner).and_modify(|node| node.before[column] += 1);
         nodes.entry(target(*owner, stream)).and_modify(|node| node.after[column] += 1);
     }
+
     let evaluated = assigned.len() as u64;
     let moves = plan.steps.len() as u64;
     let before = assigned.iter().map(|(owner, stream)| (stream.id, *owner));
     let after = assigned.iter().map(|(owner, stream)| (stream.id, target(*owner, stream)));
+
     let missing = traffic.missing.first().filter(|_| view.version() >= V16);
     let missing =
         missing.map(|node| format!("node {node} did not report its traffic, so the figures are incomplete"));
     let first = |what, id, reason: &str| Some(format!("first {what}: {}: {reason}", view.stream(id)?.name));
     let refusal = plan.blocked.first().and_then(|(id, reason)| first("refusal", *id, reason));
     let failure = failures.first_key_value().and_then(|(id, message)| first("failure", *id, message));
+
     Preview {
         digest: policy.to_string(),
         rehearsal: None,

@@ -28,6 +28,7 @@ pub async fn run(
     crate::quorum::require(&state)?;
     let barrier = state.metadata.barrier().await;
     barrier.map_err(|error| Problem::unavailable(format!("cannot purge: {error}")))?;
+
     let view = state.metadata.view();
     if view.version() < V17 {
         return Err(Problem::conflict(format!(
@@ -36,12 +37,14 @@ pub async fn run(
             view.version()
         )));
     }
+
     let index = request.index.unwrap_or(view.index());
     if index > view.index() {
         return Err(Problem::bad(format!(
             "index {index} is beyond the metadata log; omit it to start a purge"
         )));
     }
+
     let mut purge = state.controller.purge(index);
     if state.stores.all().any(|store| store.condition().keeps_versions) {
         purge.warnings.push(VERSIONS_REMAIN.to_owned());
@@ -56,5 +59,6 @@ pub async fn run(
             purge.blockers.push(format!("node {} is not registered; ask another node", state.node));
         }
     }
+
     Ok(Json(purge))
 }

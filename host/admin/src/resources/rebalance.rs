@@ -33,6 +33,7 @@ pub async fn start(
     if let Some(reason) = placement_problem(&state, &*latest_view(&state).await) {
         return Err(Problem::conflict(format!("cannot rebalance: {reason}")));
     }
+
     let (_guard, has_time) = deadline::start(&state.env);
     let purpose = if dry_run { Purpose::DryRun } else { Purpose::Live };
     let Plan { steps, blocked, .. } =
@@ -40,6 +41,7 @@ pub async fn start(
             PlanError::BrokeOff => Problem::internal(error.to_string()),
             PlanError::TooSlow => Problem::conflict(error.to_string()),
         })?;
+
     let plan = RebalancePlan {
         planned: steps.len() as u64,
         blocked: blocked.len() as u64,
@@ -49,6 +51,7 @@ pub async fn start(
     if dry_run {
         return Ok((StatusCode::OK, Json(plan)));
     }
+
     crate::quorum::require(&state)?;
     if !rebalance::start(&state.controller, steps) {
         return Err(Problem::conflict(

@@ -137,6 +137,7 @@ pub async fn step(
 ) -> Result<Rehearsal, Problem> {
     let active = View::clone(&state.metadata.view());
     let next = active.with_policy(policy, settings.clone());
+
     let streams = try_streams(state, &active, &next, scope, from.streams);
     let samples = async {
         match scope {
@@ -146,10 +147,12 @@ pub async fn step(
     };
     let (streams, samples) = tokio::join!(biased; streams, samples);
     let streams = streams?;
+
     let requests = compare(state, &active, &next, ROUTING_TIME, move |policies, active, next, has_time| {
         rehearsal::requests(policies, active, next, samples, from.requests, has_time)
     });
     let requests = requests.await?.map_err(|error| Problem::conflict(error.to_string()))?;
+
     let is_clean = streams.regressions.is_empty() && requests.regressions.is_empty();
     let remaining = streams.remaining + requests.remaining;
     let next_step = RehearsalStep { streams: streams.cursor, requests: requests.cursor };
@@ -157,6 +160,7 @@ pub async fn step(
     if let Scope::Policy(Some(survive)) = scope {
         verdict.extend(quorum_warning(&streams.outages, *survive));
     }
+
     Ok(Rehearsal {
         digest: policy.to_string(),
         passed: is_clean && remaining == 0,
@@ -202,10 +206,12 @@ async fn try_streams(
         }
     };
     check_possible(next, options)?;
+
     let streams = compare(state, active, next, PLACEMENT_TIME, move |policies, active, next, has_time| {
         rehearsal::placements(policies, active, next, options, from, has_time)
     });
     let mut streams = streams.await?;
+
     if options.drain.is_none() {
         mark_lost_quorums(state, active, &mut streams.outages);
     }

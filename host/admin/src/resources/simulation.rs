@@ -37,6 +37,7 @@ pub async fn run(
     if let Some(names) = &request.names {
         name::check(names).map_err(|error| Problem::bad(error.to_string()))?;
     }
+
     let view = latest_view(&state).await;
     let digest = resolve(&view, &reference)?;
     let settings = policy_settings::requested(&view, digest, request.config.as_deref(), None)?;
@@ -45,6 +46,7 @@ pub async fn run(
         // The built-in component is equivalent to the native rule.
         None => (headwater_policy::builtin().0, headwater_policy::builtin().1.into()),
     };
+
     let setup = Setup {
         nodes: registered_nodes(&view),
         streams: request.streams,
@@ -54,6 +56,7 @@ pub async fn run(
         events: Vec::new(),
         rebalance: false,
     };
+
     let lock = rebalance::ONE_AT_A_TIME.lock().await;
     let (_guard, has_time) = deadline::start(&state.env);
     let policies = state.policies.clone();
@@ -69,6 +72,7 @@ pub async fn run(
         let result = simulate_while(&trial, &setup, &has_time).map_err(|error| error.to_string())?;
         Ok(describe(digest, &setup, &result.steps[0], trial.problems()))
     });
+
     task.await.map_err(|_| Problem::internal("simulation task failed"))?.map(Json).map_err(Problem::conflict)
 }
 

@@ -184,6 +184,7 @@ pub fn describe(view: &View, stream: &model::Stream) -> Stream {
         Expiry::Ttl(seconds) => (Some(seconds), None),
         Expiry::At(at_ms) => (None, Some(time::format(at_ms))),
     };
+
     Stream {
         name: stream.name.to_string(),
         id: stream.id.0,

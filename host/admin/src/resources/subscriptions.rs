@@ -68,6 +68,7 @@ fn describe(
     };
     let interest = &subscription.interest;
     let retry = subscription.retry;
+
     Subscription {
         root: interest.root.to_string(),
         id: subscription.name.to_string(),

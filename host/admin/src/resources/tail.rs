@@ -36,6 +36,7 @@ pub async fn read(
         view = crate::metadata::latest_view(&state).await;
     }
     let stream = streams::find(&view, &request.stream)?;
+
     let node = match stream.ownership {
         Ownership::Opened(session) => session.node,
         _ => state.node,
@@ -44,6 +45,7 @@ pub async fn read(
     if let Some(page) = page_request(&view, stream, &request)? {
         return read_page(&state, node, &view, stream, page, extent).await.map(Json);
     }
+
     let from = match &request.offset {
         Some(offset) => streams::resolve_offset(&view, stream, offset)?,
         None => stream.start,
@@ -117,6 +119,7 @@ async fn read_page(
     if view.version() < V16 {
         return Err(Problem::unavailable("pages need cluster version 16; run `headwater upgrade finalize`"));
     }
+
     let ask = async |node| {
         let failed = |error| Err(PageError::Failed(format!("node {node}: {error}")));
         state.peers.page(node, request, extent).await.unwrap_or_else(failed)
@@ -126,6 +129,7 @@ async fn read_page(
         page => page,
     };
     let page = page.map_err(|error| problem(stream, error))?;
+
     let lineage = Lineage::of(view, stream);
     let messages = page.messages.iter().map(|message| Message {
         offset: offset::encode(&lineage, message.start),

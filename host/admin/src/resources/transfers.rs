@@ -73,6 +73,7 @@ async fn checked_command(
     if view.node(target).is_none() {
         return Err(unusable_target(&Rejection::NoNode(target)));
     }
+
     let subject = stream.clone();
     match state
         .controller

@@ -142,6 +142,7 @@ async fn compare<F: Future<Output = Measurement>>(
     let cpu_times = || -> anyhow::Result<Vec<Duration>> {
         clusters.iter().map(|it| it.children.iter().map(|child| cpu_time(env, child)).sum()).collect()
     };
+
     let before = cpu_times()?;
     let mut rounds: [Vec<Measurement>; 3] = Default::default();
     for turn in 0..turns {
@@ -150,6 +151,7 @@ async fn compare<F: Future<Output = Measurement>>(
         }
     }
     let after = cpu_times()?;
+
     let requests = |index: usize| rounds[index].iter().map(|it| it.latencies.count()).sum::<u64>() as f64;
     let rate =
         |index: usize| requests(index) / rounds[index].iter().map(|it| it.elapsed.as_secs_f64()).sum::<f64>();

@@ -179,6 +179,7 @@ impl Connection {
                 .headers_mut()
                 .extend(proxy.basic_auth().map(|it| (header::PROXY_AUTHORIZATION, it.clone())));
         }
+
         let mut response = self.sender(&uri).await?.send_request(request).await?;
         let status = response.status();
         let kept_bytes = match *method {
@@ -186,6 +187,7 @@ impl Connection {
             Method::POST => MAX_RESULT_BYTES,
             _ => 0,
         };
+
         let mut length = 0;
         let mut body = Vec::<u8>::new();
         while let Some(frame) = response.body_mut().frame().await {
@@ -193,6 +195,7 @@ impl Connection {
             length += data.len();
             body.extend_from_slice(&data[..data.len().min(kept_bytes - body.len())]);
         }
+
         let text = |name: &str| response.headers().get(name).and_then(|value| value.to_str().ok());
         if matches!(status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT) {
             let location = text("location").context("redirect has no Location header")?;
@@ -203,6 +206,7 @@ impl Connection {
             }
             return Ok(Reply::Redirect(status, next.into()));
         }
+
         Ok(Reply::Response(Response {
             status,
             url: url.split('?').next().unwrap_or(url).to_owned(),

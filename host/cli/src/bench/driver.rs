@@ -146,12 +146,14 @@ impl Run {
         let total = self.schedule.total();
         // Checking a token locks it, so each worker has its own.
         let stop = self.driver.stop.child_token();
+
         for own in (worker..).step_by(self.driver.connections) {
             // A fixed amount of work is one queue, so that a slow connection delays only its own request.
             let number = if total.is_some() { self.next.fetch_add(1, Relaxed) } else { own };
             if total.is_some_and(|total| number >= total) {
                 break;
             }
+
             let due = self.schedule.due(number);
             let wait = due.map_or(Duration::ZERO, |due| due.saturating_sub(self.elapsed()));
             if !wait.is_zero() {
@@ -161,6 +163,7 @@ impl Run {
             if stop.is_cancelled() || self.schedule.is_over(sent, result.errors) {
                 break;
             }
+
             let outcome = operation.run(&mut connection, number).await;
             let received = self.elapsed();
             let latency = received.saturating_sub(due.unwrap_or(sent));
@@ -169,6 +172,7 @@ impl Run {
                 result.record(outcome, latency);
                 continue;
             };
+
             for _ in 0..operation.repetitions() {
                 self.progress.record(true);
                 if due.is_some() {

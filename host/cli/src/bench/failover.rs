@@ -193,6 +193,7 @@ fn report(kills: &[Kill], as_json: bool) {
             (label, latencies.len(), [seconds(0), seconds(latencies.len() / 2), seconds(latencies.len() - 1)])
         })
         .collect();
+
     if as_json {
         let row = |(label, count, seconds): &(&str, usize, [f64; 3])| {
             let [min, median, max] = seconds;
@@ -200,6 +201,7 @@ fn report(kills: &[Kill], as_json: bool) {
         };
         return print_json(&json!({ "rows": stats.iter().map(row).collect::<Vec<_>>() }));
     }
+
     let row = |(label, count, latencies): &(&str, usize, [f64; 3])| {
         let mut cells = vec![(*label).to_owned(), count.to_string()];
         cells.extend(latencies.iter().map(|time| format!("{time:.2}")));

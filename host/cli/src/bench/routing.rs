@@ -130,6 +130,7 @@ async fn measure(args: &RoutingArgs, env: &Env, clusters: &[LocalCluster]) -> an
     for (cluster, (_, policy)) in clusters.iter().zip(VARIANTS) {
         targets.push(prepare(args, env, &cluster.nodes[0], policy).await?);
     }
+
     let workload = |name, method, status, unique_clients| Workload {
         name,
         method,
@@ -142,6 +143,7 @@ async fn measure(args: &RoutingArgs, env: &Env, clusters: &[LocalCluster]) -> an
         workload("append of 1 KiB", Method::POST, StatusCode::NO_CONTENT, false),
         workload("redirect, new clients", Method::HEAD, StatusCode::TEMPORARY_REDIRECT, true),
     ];
+
     let cpu_times =
         || clusters.iter().map(|it| cpu_time(env, &it.children[0])).collect::<Result<Vec<_>, _>>();
     // Appends run last, because they leave background work.
@@ -160,6 +162,7 @@ async fn measure(args: &RoutingArgs, env: &Env, clusters: &[LocalCluster]) -> an
             totals.cpu_time = after.saturating_sub(before);
         }
     }
+
     Ok(workloads.into())
 }
 
@@ -180,8 +183,8 @@ fn rules_config() -> String {
 
 /// Creates and opens streams. Returns their URLs on `node`: those it owns, then the others.
 async fn streams(env: &Env, node: &LocalNode) -> anyhow::Result<(Vec<String>, Vec<String>)> {
-    let (mut client, prefix) =
-        (Connection::new(env), format!("http://{}/bench/{}", node.client, env.now_ms()));
+    let mut client = Connection::new(env);
+    let prefix = format!("http://{}/bench/{}", node.client, env.now_ms());
     let mut own = Vec::new();
     let mut others = Vec::new();
     for number in 0..STREAMS {
@@ -200,6 +203,7 @@ async fn load(env: &Env, workload: &Workload, target: &mut Target) -> anyhow::Re
         if workload.method == Method::POST { (&target.own, &[b'x'; 1024]) } else { (&target.others, &[]) };
     let end = env.clock.monotonic() + SLICE;
     let step = target.connections.len();
+
     let mut workers = JoinSet::new();
     for (mut number, mut client) in target.connections.drain(..) {
         let env = env.clone();
@@ -220,6 +224,7 @@ async fn load(env: &Env, workload: &Workload, target: &mut Target) -> anyhow::Re
             anyhow::Ok((requests, (number, client)))
         });
     }
+
     let mut total = 0;
     for worker in workers.join_all().await {
         let (requests, connection) = worker?;
@@ -250,6 +255,7 @@ fn report(workloads: &[Workload], as_json: bool) {
         };
         return print_json(&json!({ "rows": workloads.iter().map(row).collect::<Vec<_>>() }));
     }
+
     let mut rows = Vec::new();
     for workload in workloads {
         let native = &workload.totals[0];

@@ -79,11 +79,13 @@ async fn measure(
     // First, so that a wrong URL fails at once.
     let urls = streams.open(&driver.labelled("setup"), prefix, args.streams).await;
     let urls = urls.with_context(|| format!("cannot set up streams under {}", args.url))?;
+
     let mut report = Report::default();
     let mut add = |name: &'static str, row: Measurement| {
         ensure!(!driver.stop.is_cancelled(), "interrupted");
         report.add(name, row)
     };
+
     if args.has_baselines() {
         let name = "bare HTTP answer";
         add(
@@ -94,10 +96,12 @@ async fn measure(
             add(name, row)?;
         }
     }
+
     if args.register > 0 {
         let name = "create";
         add(name, streams.create(&driver.labelled(name), &format!("{prefix}empty-"), args.register).await)?;
     }
+
     let closed_loop = Schedule::ClosedLoop(args.duration);
     let request_rate = args.rate.map(|rate| rate / args.batch.unwrap_or(1) as u32);
     let schedule =
@@ -109,6 +113,7 @@ async fn measure(
         None => appender.run(schedule, Append::new(urls.clone(), args.size)).await,
     };
     add(name, appends)?;
+
     let name = "catch-up read";
     add(name, driver.labelled(name).run(closed_loop, CatchUp::new(urls, args.connections)).await)?;
     Ok(report)

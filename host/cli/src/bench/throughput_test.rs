@@ -97,7 +97,8 @@ impl Server {
     }
 
     fn execute(&self, request: &Parts) -> Builder {
-        let (mut streams, path) = (self.streams.lock(), request.uri.path());
+        let mut streams = self.streams.lock();
+        let path = request.uri.path();
         let page = status(200).header("stream-next-offset", "a+b");
         match (request.method.as_str(), request.uri.query().unwrap_or_default()) {
             _ if path.strip_prefix("/v1/").is_none_or(|name| name.contains('/')) => status(404),

@@ -17,6 +17,7 @@ pub async fn run(client: &AdminClient, name: &str, node: Option<u64>, as_json: b
         print_json(&body);
         return Ok(());
     }
+
     let Explanation { stream, chosen, history, now, violation, group, node } = decode(&body)?;
     out!("stream    {}", sanitize(&stream.name));
     match (stream.owner, stream.last_owner) {
@@ -34,12 +35,14 @@ pub async fn run(client: &AdminClient, name: &str, node: Option<u64>, as_json: b
     if let Some(reason) = violation {
         out!("violation {}", sanitize(&reason));
     }
+
     print_decision("decided", chosen.map(|event| event.decision), "no decision is recorded");
     let preferred = now.as_ref().and_then(|decision| decision.node);
     print_decision("now", now, "unknown: this node cannot run the policy yet");
     if let Some(node) = node {
         print_node(node, preferred);
     }
+
     if !history.is_empty() {
         out!("");
         let rows: Vec<_> = history.iter().map(row).collect();

@@ -33,6 +33,7 @@ pub async fn cluster(client: &AdminClient, as_json: bool) -> anyhow::Result<()> 
         print_json(&body);
         return Ok(());
     }
+
     let cluster: Cluster = decode(&body)?;
     let diagnosis = doctor::problems(client).await;
     match &diagnosis {
@@ -40,6 +41,7 @@ pub async fn cluster(client: &AdminClient, as_json: bool) -> anyhow::Result<()> 
         Ok(problems) => out!("problems  {}\n{}", doctor::summary(problems), doctor::render(problems)),
         Err(error) => out!("problems  unknown: {}", sanitize(&format!("{error:#}"))),
     }
+
     let problems = diagnosis.unwrap_or_default();
     let is_stale = cluster.stale || !cluster.quorum || has_lost_quorum(&problems);
     let stale = if is_stale { " (stale)" } else { "" };
@@ -55,12 +57,14 @@ pub async fn cluster(client: &AdminClient, as_json: bool) -> anyhow::Result<()> 
     }
     out!("voters    {}", members(&cluster.voters, &problems));
     out!("learners  {}", members(&cluster.learners, &problems));
+
     out!("nodes     {}{stale}", cluster.nodes);
     let StreamCounts { total, unplaced, placed, opened, closed: released } = cluster.streams;
     out!(
         "streams   {total} ({unplaced} unplaced, {placed} placed, {opened} opened, {released} released){stale}"
     );
     out!("transfers {}", cluster.transfers);
+
     let policy = cluster.policy;
     let mut label = sanitize(&policy.name);
     if policy.digest != headwater_metadata::Digest::BUILTIN.to_string() {
@@ -74,9 +78,11 @@ pub async fn cluster(client: &AdminClient, as_json: bool) -> anyhow::Result<()> 
     if let Some(reason) = policy.without_effect {
         out!("          {reason}");
     }
+
     if cluster.cluster_version >= Some(headwater_metadata::version::V15) {
         super::balance::print_summary(client).await;
     }
+
     let digest = short_digest(&cluster.state_digest);
     match cluster.standing {
         Consistency::Consistent => out!("state     {digest} at index {}{stale}", cluster.applied_index),
@@ -85,6 +91,7 @@ pub async fn cluster(client: &AdminClient, as_json: bool) -> anyhow::Result<()> 
     if let Some(reason) = cluster.behind {
         out!("          {reason}");
     }
+
     out!("id        {}", sanitize(&cluster.cluster));
     if let Some(index @ 1..) = cluster.archived_index {
         out!("archive   up to index {index}");

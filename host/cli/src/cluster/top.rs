@@ -72,6 +72,7 @@ fn render(top: &Top) -> String {
         let nodes = cell(&top.missing_nodes);
         text += &format!("Incomplete: no report from node {nodes} (down, or run with --no-traffic-stats).\n");
     }
+
     let sum = |total: &TrafficSum| {
         let mut cells = figures(total.rates, total.forwarded).to_vec();
         cells.push(total.streams.to_string());
@@ -83,6 +84,7 @@ fn render(top: &Top) -> String {
             text += &format!("\n{}", table::render(&[&FIGURES[..], heading].concat(), &rows));
         }
     };
+
     let nodes = top.nodes.iter().filter(|_| top.total.streams > 0);
     section(&["STREAMS", "NODE"], nodes.map(|it| [sum(&it.total), vec![cell(it.id)]].concat()).collect());
     let prefixes =
@@ -93,6 +95,7 @@ fn render(top: &Top) -> String {
         [figures(it.rates, it.forwarded).to_vec(), vec![cell(via), cell(it.owner), cell(&it.name)]].concat()
     });
     section(&["VIA", "OWNER", "STREAM"], streams.collect());
+
     text.trim_end().to_owned()
 }
 

@@ -66,11 +66,13 @@ impl Destination {
                 return self.compare(run, records);
             }
             ensure!(!self.is_closed(), "the destination is closed, but the source has more data; {REMEDY}");
+
             let batch = records.slice(..self.format.fit(records, limit));
             let Err(error) = self.append(&batch).await else {
                 run.progress.copied_bytes.update(|count| count + batch.len() as u64);
                 return Ok(batch.len());
             };
+
             let can_split = self.format.fit(&batch, batch.len() / 2) < batch.len();
             match (error.kind(), error.status()) {
                 (_, Some(413)) if can_split => (limit, self.batch_bytes) = (batch.len() / 2, batch.len() / 2),

@@ -63,11 +63,13 @@ pub async fn run(args: CopyArgs, env: Env) -> Result<Exit> {
         skips_missing: args.skip_missing || selection.can_grow(),
         progress: Progress::default(),
     };
+
     let mut schedule = Schedule::default();
     let result = tokio::select! {
         result = copy(&run, &args, selection, &mut schedule) => result,
         never = run.progress.print(&run.env) => match never {},
     };
+
     if args.from.is_prefix() {
         for path in schedule.failed_paths() {
             out!("{}", paths::display(path));
@@ -79,6 +81,7 @@ pub async fn run(args: CopyArgs, env: Env) -> Result<Exit> {
         "the source has none of the named streams below {}; check FROM",
         args.from.path
     );
+
     note!("{}", run.progress.summary());
     Ok(if run.progress.count(State::Failed).get() == 0 { Exit::Done } else { Exit::Error })
 }

@@ -49,6 +49,7 @@ impl Reader {
         let mut retry = Retry::new(&run.env);
         let mut has_requested = false;
         self.is_caught_up = false;
+
         while records.len() < BATCH_BYTES {
             let Some((download, decoder)) = &mut self.response else {
                 self.request().await?;
@@ -66,6 +67,7 @@ impl Reader {
                 }
                 Err(error) => return Err(side.failure(error)),
             };
+
             let decoded = match &piece {
                 Some(piece) => decoder.push(piece),
                 None => decoder.finish(),
@@ -80,6 +82,7 @@ impl Reader {
             if piece.is_some() {
                 continue;
             }
+
             self.end_response()?;
             if !records.is_empty() || (self.is_caught_up && has_requested) {
                 break;
@@ -92,6 +95,7 @@ impl Reader {
             }
             self.is_caught_up = false;
         }
+
         Ok(records.into())
     }
 

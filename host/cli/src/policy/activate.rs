@@ -126,12 +126,14 @@ pub async fn rehearse_and_activate(
         probation,
         ..ActivateRequest::default()
     };
+
     let is_interactive = stdin().is_terminal() && stdout().is_terminal() && !as_json && !dry_run;
     let blocks = !force && (check || is_interactive);
     // The native rule is the last resort. It breaks nothing and must wait for nothing.
     if request.digest == "native" && !dry_run && survive.is_none() {
         return activate(client, &request, &[], responses, as_json).await;
     }
+
     let all_steps = blocks || dry_run || flags.export.is_some();
     let (body, rehearsal) = match rehearsal::run(client, env, &request.digest, &trial, all_steps).await? {
         Attempt::Done(body, rehearsal) => (body, *rehearsal),
@@ -144,9 +146,11 @@ pub async fn rehearse_and_activate(
             return activate(client, &request, &[], responses, as_json).await;
         }
     };
+
     let is_blocked = blocks && !rehearsal.passed;
     responses.rehearsal = Some(body);
     responses.is_blocked = is_blocked;
+
     match as_json {
         true if dry_run || is_blocked || rehearsal.passed => {}
         false if dry_run => out!("{}", render(&rehearsal)),
@@ -165,6 +169,7 @@ pub async fn rehearse_and_activate(
     if let Some(file) = &flags.export {
         export(env, &rehearsal, file)?;
     }
+
     let active = sanitize(&rehearsal.active);
     ensure!(
         !is_blocked || !rehearsal.regressions.is_empty(),
@@ -178,6 +183,7 @@ pub async fn rehearse_and_activate(
     if dry_run {
         return Ok(());
     }
+
     if !rehearsal.passed && !force {
         note!("activating anyway; pass --check to stop here");
     }

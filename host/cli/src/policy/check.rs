@@ -27,11 +27,13 @@ pub fn run(
     let place_limit = budget.scale(limits.place_fuel(nodes.max(1) * 10));
     let route_limit = budget.scale(limits.route_fuel);
     let description = report.description;
+
     let warnings = match config.filter(|_| is_rules(component)) {
         Some(config) => rules_warnings(&Trial::load_configured(component, config)?, config),
         None => Vec::new(),
     };
     warnings.iter().for_each(|warning| note!("warning: {}", sanitize(warning)));
+
     if as_json {
         print_json(&json!({
             "name": description.name,
@@ -53,6 +55,7 @@ pub fn run(
         }));
         return Ok(Exit::Done);
     }
+
     out!("{} {}: {}", description.name, description.version, description.summary);
     out!("digest       {digest}");
     out!("size         {} bytes of {}", report.size, headwater_policy::MAX_COMPONENT_BYTES);
@@ -69,10 +72,12 @@ pub fn run(
     if budget != FuelBudget::STANDARD {
         out!("fuel budget  {budget} times the standard");
     }
+
     if let Some(message) = missing_config {
         out!("placement and routing are untested without --config: {message}");
         return Ok(Exit::Done);
     }
+
     out!("place        {} fuel of {place_limit}", report.place_fuel);
     if let Some(cost) = cost {
         out!("load         {} fuel of {}, before each placement", cost.load_fuel, cost.load_limit);

@@ -71,6 +71,7 @@ async fn run_on_cluster(command: ClusterCommand, admin: &AdminFlags, env: Env) -
         file.map(|file| files::read_config(&env, Some(&file)).map(|config| config.text().to_owned()))
             .transpose()
     };
+
     match command {
         ClusterCommand::Deploy(args) => {
             deploy::run(&client.timeout(ROLLOUT_TIMEOUT), &env, &args, as_json).await?;

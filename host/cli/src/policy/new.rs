@@ -74,6 +74,7 @@ pub fn run(args: &NewArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
          letter",
         args.name
     );
+
     let (files, install) = match args.language {
         Language::Rust => (render(&args.name, &find_sdk(env, args.sdk.as_deref())?), ""),
         Language::TypeScript => {
@@ -82,6 +83,7 @@ pub fn run(args: &NewArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
             (files.to_vec(), " `npm install` and")
         }
     };
+
     let dir = args.dir.clone().unwrap_or_else(|| PathBuf::from(&args.name));
     if env.disk.list(&dir).is_ok_and(|entries| !entries.is_empty()) {
         bail!("{} already exists and is not empty", dir.display());
@@ -94,6 +96,7 @@ pub fn run(args: &NewArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
             .write_atomic(&path, text.as_bytes())
             .with_context(|| format!("cannot write {}", path.display()))?;
     }
+
     if as_json {
         let names: Vec<_> = files.iter().map(|(path, _)| path).collect();
         print_json(&json!({ "name": args.name, "folder": dir, "files": names }));

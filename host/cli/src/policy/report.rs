@@ -22,9 +22,11 @@ pub fn report(
     if names.get(1) == names.first() {
         names[1] = "--against";
     }
+
     for policy in runs.iter().map(|run| &run.policy) {
         let _ = writeln!(text, "{} {}: {}", policy.name, policy.version, policy.summary);
     }
+
     for (index, step) in simulated.steps.iter().enumerate() {
         let _ = writeln!(
             text,
@@ -100,11 +102,13 @@ fn summary(step: &Step, previous: Option<&Step>, setup: &Setup) -> Vec<String> {
     if step.owners.iter().any(Option::is_some) {
         lines.push(format!("{skew}; a tenant is on {mean:.1} nodes ({min} to {max})"));
     }
+
     let changes = previous.into_iter().flat_map(|previous| previous.owners.iter().zip(&step.owners));
     let placed = changes.filter(|(before, after)| before.is_none() && after.is_some()).count() as u64;
     if placed > 0 {
         lines.push(format!("placed {} that had no owner", plural(placed, "stream")));
     }
+
     let hypothetical = step.would_move.map(|hypothetical| match hypothetical {
         0 => "reassigning all streams would move nothing".to_owned(),
         count => format!("reassigning all streams would move {}", fraction(count, setup.streams)),
@@ -114,6 +118,7 @@ fn summary(step: &Step, previous: Option<&Step>, setup: &Setup) -> Vec<String> {
     if !moves.is_empty() {
         lines.push(moves.join("; "));
     }
+
     let fallbacks = step.fallbacks.iter().map(|(cause, times)| (*cause, *times));
     lines.extend(warnings(step.spread.unplaced, fallbacks));
     lines

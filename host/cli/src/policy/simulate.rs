@@ -155,6 +155,7 @@ fn step_by_step(
         let event = parse_event(text, &setup.nodes, &setup.events)?;
         setup.events.push(event);
     }
+
     let mut runs = Vec::new();
     let mut groups = Vec::new();
     if let Some(file) = &args.replay {
@@ -172,10 +173,12 @@ fn step_by_step(
             runs.push(run);
         }
     }
+
     if as_json {
         print_json(&to_json(&runs, &groups));
         return Ok(setup.nodes);
     }
+
     out!("{}", report::report(&setup, &runs[0], runs.get(1), &groups).trim_end());
     if setup.rebalance || runs[0].steps.iter().any(|step| step.would_move.is_some_and(|count| count > 0)) {
         note!(

@@ -81,6 +81,7 @@ impl TimelineArgs {
         events: &[String],
     ) -> anyhow::Result<Script> {
         ensure!(setup.streams <= MAX_STREAMS, "a simulation over time has at most {MAX_STREAMS} streams");
+
         let mut workload = match &self.traffic {
             Some(file) => {
                 read_traffic(env, file).with_context(|| format!("cannot replay {}", file.display()))?
@@ -90,11 +91,13 @@ impl TimelineArgs {
         if overrides_nodes {
             workload.nodes.clone_from(&setup.nodes);
         }
+
         let seconds = self.duration.map_or(workload.last_change() + DEFAULT_SECONDS, |it| it.as_secs());
         ensure!(
             (1..=MAX_SECONDS).contains(&seconds),
             "cannot simulate {seconds}s: pass a --duration from 1s to 24h"
         );
+
         let defaults = AutoRebalance::default();
         let rebalance = AutoRebalance {
             enabled: true,

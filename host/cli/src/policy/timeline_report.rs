@@ -23,6 +23,7 @@ pub fn text(script: &Script, runs: &[(&Description, Timeline)]) -> String {
     let imbalance_top = top(0, 0.2);
     let moves_top = top(2, 1.0);
     let marks: Vec<_> = script.changes.iter().map(|(second, _)| *second as usize / step).collect();
+
     let mut text = String::new();
     for ((policy, timeline), [imbalance, forwarded, moves]) in runs.iter().zip(&series) {
         let [first, .., last] = &timeline.samples[..] else { continue };
@@ -30,16 +31,19 @@ pub fn text(script: &Script, runs: &[(&Description, Timeline)]) -> String {
         let after = last.figures;
         let streams = plural(script.workload.streams() as u64, "stream");
         text += &format!("{} {}: {streams} for {}\n\n", policy.name, policy.version, time(script.seconds));
+
         text += &change("Imbalance", Some(before.imbalance), Some(after.imbalance));
         text += &columns(imbalance, imbalance_top, &percent(imbalance_top));
         text += &change("Forwarded", before.forwarded, after.forwarded);
         text += &columns(forwarded, 1.0, &percent(1.0));
+
         let last_move = timeline.samples.iter().position(|it| it.figures.moves == after.moves);
         let last_move =
             last_move.filter(|second| *second > 0).map(|it| format!(", the last at {}", time(it as u64)));
         text += &format!("Moves: {}{}\n", after.moves, last_move.unwrap_or_default());
         text += &columns(moves, moves_top, &moves_top.to_string());
         text += &axis(moves.len(), &marks, &time(script.seconds));
+
         text.extend(
             script.changes.iter().map(|(second, it)| format!("At {}: {}\n", time(*second), describe(it))),
         );
@@ -124,6 +128,7 @@ pub fn json(script: &Script, policy: &Description, timeline: &Timeline) -> Value
             "unplaced": unplaced,
         })
     };
+
     let node = |NodeSample { named, load }: &NodeSample| {
         let name = &named.name;
         let node = &named.node;
@@ -137,6 +142,7 @@ pub fn json(script: &Script, policy: &Description, timeline: &Timeline) -> Value
         })
     };
     let event = |(second, change): &(u64, Change)| json!({ "second": second, "what": describe(change) });
+
     json!({
         "policy": policy.name,
         "version": policy.version,

@@ -35,6 +35,7 @@ pub async fn run(
 ) -> Result<Attempt> {
     let path = format!("{}/rehearse", paths::admin_policy(policy));
     let needs_outages = request.survive.is_some() || request.drain.is_some() || request.change.is_some();
+
     // The path exists if it rejects the method. After a POST, 404 could also mean an unknown policy.
     if client.request(Method::GET, &path, Default::default()).await?.status == StatusCode::NOT_FOUND {
         // Explains a wrong URL.
@@ -42,6 +43,7 @@ pub async fn run(
         ensure!(!needs_outages, NO_OUTAGES);
         return Ok(Attempt::Unsupported(anyhow::anyhow!("cannot rehearse: the node runs an older release")));
     }
+
     let mut path = format!("{path}?step={FIRST_STEP}");
     let mut previous = None;
     loop {
@@ -56,6 +58,7 @@ pub async fn run(
             }
             result => result?,
         };
+
         let mut rehearsal: Rehearsal = decode(&response)?;
         // A node that ignored the request for them must not pass it.
         ensure!(!needs_outages || !rehearsal.outages.is_empty(), NO_OUTAGES);
@@ -63,6 +66,7 @@ pub async fn run(
             rehearsal.include(previous);
         }
         rehearsal.passed &= !compat::was_cut_short(&rehearsal);
+
         let Some(step) = rehearsal.next_step.as_ref().filter(|_| all_steps) else {
             response["passed"] = rehearsal.passed.into();
             response["gaps"] = rehearsal.gaps.clone().into();
@@ -70,6 +74,7 @@ pub async fn run(
             response["scenario"] = json!(rehearsal.scenario);
             return Ok(Attempt::Done(response, Box::new(rehearsal)));
         };
+
         let tried = rehearsal.streams + rehearsal.requests;
         note!("rehearsing: {tried} of {} sampled streams and requests", tried + rehearsal.remaining);
         // The name may select another upload by now.

@@ -55,11 +55,13 @@ pub async fn append(
         }
         stream = stream.with_content_type(content_type);
     }
+
     ensure!(close || !body.is_empty(), "nothing to append: the input is empty");
     if body.is_empty() && seq.is_none() && reason.is_some() {
         // Reports an earlier close, whose reason stays.
         return lifecycle::close(&stream, reason).await;
     }
+
     let mut options = AppendOptions::default().close(close);
     if let Some(reason) = reason {
         options = options.close_reason(reason);
@@ -67,6 +69,7 @@ pub async fn append(
     if let Some(seq) = seq {
         options = options.seq(seq);
     }
+
     let offset = stream.append_with(body, options).await?;
     note!("next offset {offset}");
     Ok(())

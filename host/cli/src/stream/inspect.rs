@@ -21,10 +21,12 @@ pub async fn head(stream: &Stream, as_json: bool) -> anyhow::Result<()> {
             .chain(expiry)
             .chain([("url", json!(secrets::hide(&stream.url())))]);
     let fields: serde_json::Map<_, _> = fields.map(|(name, value)| (name.to_owned(), value)).collect();
+
     if as_json {
         out!("{}", Value::Object(fields));
         return Ok(());
     }
+
     for (name, value) in fields {
         let text = match value {
             Value::String(text) => text,

@@ -64,11 +64,13 @@ async fn find(client: &AdminClient, prefix: &str) -> Result<Vec<String>> {
     let is_under = |path: &String| path.starts_with(prefix) || own_stream(prefix) == Some(path);
     let mut lines = Vec::new();
     let mut lister = Lister { client, forbidden: Vec::new() };
+
     if let Some(name) = own_stream(prefix)
         && lister.get::<IgnoredAny>("streams", &paths::admin_stream(name)).await?.is_some()
     {
         lines.extend(section("stream", "`headwater delete STREAM`", vec![name.to_owned()]));
     }
+
     if let Some(TokenList { tokens }) = lister.get("tokens", "/admin/tokens").await? {
         let tokens = tokens.into_iter().filter(|it| it.prefixes.iter().any(is_under)).map(|token| {
             let name = token.name.map(|name| format!(" ({name})")).unwrap_or_default();
@@ -76,6 +78,7 @@ async fn find(client: &AdminClient, prefix: &str) -> Result<Vec<String>> {
         });
         lines.extend(section("token", "`headwater token revoke ID`", tokens.collect()));
     }
+
     if let Some(subscriptions) =
         lister.get::<Vec<Subscription>>("subscriptions", "/admin/subscriptions").await?
     {
@@ -83,15 +86,18 @@ async fn find(client: &AdminClient, prefix: &str) -> Result<Vec<String>> {
         let paths = paths.map(|it| format!("{}__ds/subscriptions/{}", it.root, it.id));
         lines.extend(section("subscription", "a DELETE request", paths.collect()));
     }
+
     if let Some(DefaultsList { defaults }) = lister.get("defaults", "/admin/defaults").await? {
         let prefixes = defaults.into_iter().map(|it| it.prefix).filter(is_under);
         lines.extend(section("default", "`headwater defaults remove PREFIX`", prefixes.collect()));
     }
+
     if let Some(QuotaList { quotas, .. }) = lister.get("quotas", "/admin/quotas").await? {
         let quotas = quotas.into_iter().filter(|it| is_under(&it.prefix));
         let quotas = quotas.map(|it| if it.each { format!("{} --each", it.prefix) } else { it.prefix });
         lines.extend(section("quota", "`headwater quota remove PREFIX`", quotas.collect()));
     }
+
     if !lister.forbidden.is_empty() {
         let kinds = lister.forbidden.join(", ");
         lines

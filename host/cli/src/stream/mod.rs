@@ -33,6 +33,7 @@ async fn dispatch(command: StreamCommand, env: Env) -> anyhow::Result<ExitCode> 
         let (url, name) = locate_stream(name, &node.url)?;
         anyhow::Ok(connect::connect(&env, url, &node.credentials)?.stream_at(paths::stream(name)))
     };
+
     let result = match command {
         StreamCommand::Create { name, content_type, ttl, expires_at, close_after, node } => {
             let stream = open(&name, &node)?;

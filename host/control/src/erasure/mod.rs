@@ -127,6 +127,7 @@ pub async fn run(controller: Arc<Controller>, streams: Streams) {
     let mut sizes = ObjectSizes::default();
     let mut backoff = Backoff::new(MIN_RETRY_DELAY, MAX_RETRY_DELAY);
     let started = env.clock.monotonic();
+
     loop {
         let uptime = env.clock.monotonic().saturating_sub(started);
         let delay = if controller.is_erasure_due(uptime) || erasures.is_requested() {
@@ -145,6 +146,7 @@ pub async fn run(controller: Arc<Controller>, streams: Streams) {
                     erasures.update(|it| (it.step, it.blockers) = (PurgeStep::Blocked, blockers));
                 }
             }
+
             // Requests shorten the rest of the delay, but not this part, in which they see the blockers.
             env.clock.sleep(MIN_RETRY_DELAY).await;
             backoff.next_delay() - MIN_RETRY_DELAY

@@ -127,11 +127,13 @@ impl<'a> Pass<'a> {
             if violates && self.permits(&others, unit, member, source)? {
                 continue;
             }
+
             self.units[unit].is_fixed = true;
             self.units[unit].violates |= violates;
             if self.is_held(stream, violates) {
                 continue;
             }
+
             let home = self.nodes.home(&self.units[unit]);
             let decision = if home != source && self.permits(&others, unit, member, home)? {
                 self.joining(unit, home)
@@ -145,6 +147,7 @@ impl<'a> Pass<'a> {
                 self.plan.blocked.push((stream.id, decision.reason));
                 continue;
             };
+
             let mut members = vec![member];
             for (other, it) in self.units[unit].members.iter().enumerate() {
                 let may_move = other != member && it.node != target && it.stream.transfer.is_none();
@@ -192,6 +195,7 @@ impl<'a> Pass<'a> {
     fn exchange(&mut self) -> Result<(), Timeout> {
         let loads = self.nodes.candidates.iter().map(|it| self.nodes.load(it));
         let limit = loads.fold(0.0, f64::max) * EXCHANGE_HEADROOM;
+
         let mut trials = Vec::new();
         for unit in self.open(|unit| unit.decision.is_none()).into_iter().rev() {
             let it = &mut self.units[unit];
@@ -207,6 +211,7 @@ impl<'a> Pass<'a> {
                 trials.push((unit, members, home, writer));
             }
         }
+
         let mut agreed = Vec::new();
         for _ in 0..MAX_ROUNDS {
             let asked = trials.len();
@@ -227,6 +232,7 @@ impl<'a> Pass<'a> {
                 break;
             }
         }
+
         for (unit, members, home, writer) in trials.into_iter().rev() {
             self.nodes.relocate(&mut self.units[unit], &members, home);
             if let Some(decision) = agreed.pop() {
@@ -310,6 +316,7 @@ impl<'a> Pass<'a> {
         let it = &self.units[unit];
         let asked = members.iter().copied().find(|at| it.members[*at].origin == home);
         let Some(asked) = asked.filter(|_| !it.is_fixed) else { return Ok(None) };
+
         let stream = it.members[asked].stream;
         let mut nodes = self.nodes.without(it);
         if self.options.damping.is_some() {
@@ -324,10 +331,12 @@ impl<'a> Pass<'a> {
                 .filter(|it| it.id == home)
                 .for_each(|it| it.groups = discount_groups(it.groups));
         }
+
         let decision = self.decide(unit, stream, &nodes, &nodes.candidates, Trigger::Rebalance)?;
         let Some(target) = decision.node.filter(|node| *node != home && !decision.failed) else {
             return Ok(None);
         };
+
         if self.options.damping.is_some() {
             let moved = Stream { ownership: Ownership::Placed(target), ..stream.clone() };
             let next = self.decide(unit, &moved, &nodes, &nodes.candidates, Trigger::Rebalance)?.node;
@@ -339,6 +348,7 @@ impl<'a> Pass<'a> {
                 return Ok(None);
             }
         }
+
         for member in members.iter().filter(|at| **at != asked) {
             if !self.permits(&nodes, unit, *member, target)? {
                 return Ok(None);

@@ -17,6 +17,7 @@ pub(super) fn plan(view: &View, damping: Option<&Damping>) -> Plan {
         labels: BTreeMap::new(),
         load: None,
     }));
+
     let mut plan = Plan::default();
     if damping.is_some() && is_within_tolerance(&nodes) {
         return plan;
@@ -25,6 +26,7 @@ pub(super) fn plan(view: &View, damping: Option<&Damping>) -> Plan {
     if nodes.iter().zip(&shares).all(|(node, share)| node.assigned <= *share) {
         return plan;
     }
+
     let needs: Vec<u64> =
         nodes.iter().zip(&shares).map(|(it, share)| share.saturating_sub(it.assigned)).collect();
     let mut tenants = Tenants::default();
@@ -40,6 +42,7 @@ pub(super) fn plan(view: &View, damping: Option<&Damping>) -> Plan {
             sources.push(Source { at, streams, queue, given: vec![0; nodes.len()] });
         }
     }
+
     let reason = "the previous owner had more than its share".into();
     let decision = Decision { node: None, by: view.active_policy().policy, failed: false, reason };
     // Sources take turns, so that none uses up a target's room for a tenant.
@@ -50,6 +53,7 @@ pub(super) fn plan(view: &View, damping: Option<&Damping>) -> Plan {
         let wanting = (0..nodes.len()).filter(|at| nodes[*at].assigned < shares[*at]);
         let supplied = |at: usize, other: usize| (source.given[at] + 1) * needs[other];
         let Some(to) = wanting.min_by(|a, b| supplied(*a, *b).cmp(&supplied(*b, *a))) else { break };
+
         let from = source.at;
         let item = source.queue.pop(&tenants, &nodes[from], &nodes[to]);
         if let Some(stream) = item.map(|item| source.streams[item]) {
@@ -61,6 +65,7 @@ pub(super) fn plan(view: &View, damping: Option<&Damping>) -> Plan {
             tenants.transfer(&stream.name, from, to);
             plan.steps.push(Step::new(view, stream, from, to, Trigger::Rebalance, &decision, None));
         }
+
         if item.is_none() || nodes[from].assigned == shares[from] {
             sources.retain(|it| it.at != from);
         }

@@ -133,11 +133,13 @@ impl<'a> Round<'a> {
         if !self.view.inputs(self.placement).traffic {
             return Some(context);
         }
+
         let moving: Vec<&Stream> = match &context.group {
             Some(group) => members(self.view, &group.prefix).map(|it| &**it).collect(),
             None => vec![stream],
         };
         context.nodes.iter_mut().for_each(|node| node.load = self.loads.get(&node.id).copied().or(node.load));
+
         let mut sum = Traffic::default();
         for member in moving {
             let Some(traffic) = self.traffic.streams.get(&member.id) else { continue };
@@ -146,6 +148,7 @@ impl<'a> Round<'a> {
                 node.load = node.load.map(|load| load - traffic.total);
             }
         }
+
         if let Some(group) = &mut context.group {
             group.traffic = Some(sum);
         }

@@ -28,10 +28,12 @@ pub fn node_change(
     for _ in cases.iter().filter(|case| hash(name(case)) <= from.last) {
         layout.assume(None, None);
     }
+
     let mut report = Outage { lost: format!("node {node}"), nodes: vec![node.0], ..Outage::default() };
     for candidate in &layout.candidates {
         report.add_streams(candidate.id.0, 0);
     }
+
     let candidates_before = before.choices();
     let mut findings = Findings::starting_at(from);
     findings.is_made_up = cases.iter().all(|case| case.is_made_up);
@@ -50,6 +52,7 @@ pub fn node_change(
         report.streams += 1;
         report_decision(&mut report, before, &case, &decision);
     });
+
     report.find_busiest();
     Findings { outages: vec![report], ..findings }
 }

@@ -26,6 +26,7 @@ pub fn placements(
         findings.gaps.push("no node accepts streams, so none was placed".to_owned());
         return findings;
     }
+
     let cases = sample::cases(active, next.policy_settings().config.text(), &policies.placements());
     findings.is_made_up = cases.iter().all(|case| case.is_made_up);
     let planner = Planner(policies);
@@ -33,6 +34,7 @@ pub fn placements(
     for case in cases.iter().filter(|case| hash(name(case)) <= from.last) {
         outages.assume(case);
     }
+
     let compares = options.drain.is_none() && !is_unchanged(active, next);
     findings.try_each(cases, name, has_time, |findings, case| {
         let proposer = case.proposer.unwrap_or(nodes[findings.cursor.tried as usize % nodes.len()].id);
@@ -45,6 +47,7 @@ pub fn placements(
             add_outage(findings, next, &case, &lost, &decision);
         }
     });
+
     let (outages, scenario) = outages.finish();
     Findings { outages, scenario, ..findings }
 }
@@ -79,6 +82,7 @@ fn regression(
 ) -> Option<(Situation, Decision)> {
     let last_owner = stream.ownership.last_node();
     let mut participants = Participants { stream, owner: last_owner.unwrap_or(proposer), receiver: proposer };
+
     for situation in SITUATIONS {
         let Some(decision) = situation.decide(next, placement, &participants) else { continue };
         let counts_refusal = match situation.trigger {
@@ -94,6 +98,7 @@ fn regression(
                 return Some((situation, decision));
             }
         }
+
         if situation.trigger == Trigger::FirstUse {
             // A stream that never gets an owner is in no other situation.
             participants.owner = last_owner.or(decision.node)?;

@@ -24,9 +24,11 @@ pub fn requests(
     if next.active_policy().policy == Digest::BUILTIN {
         return Ok(findings);
     }
+
     // Without a policy that runs, the native rule admits everything.
     let active = Router::of(policies, active).ok();
     let next = Router::of(policies, next)?;
+
     let mut sampled = Vec::new();
     for (node, sample) in samples {
         match sample {
@@ -34,6 +36,7 @@ pub fn requests(
             Err(error) => findings.gaps.push(format!("the requests of node {node} are missing: {error}")),
         }
     }
+
     let unknown = BTreeSet::from_iter(sampled.iter().flat_map(|(_, it)| next.replay.unknown_headers(it)));
     for header in unknown {
         // Otherwise, requests from before a policy was shadowed would fail its check for another hour.
@@ -47,6 +50,7 @@ pub fn requests(
              the active or the shadow policy reads it"
         ));
     }
+
     let key = |(node, request): &(NodeId, SampledRequest)| (node.0, format!("{request:?}"));
     findings.try_each(sampled, key, has_time, |findings, (node, request)| {
         let unknown = next.replay.unknown_headers(&request);

@@ -45,12 +45,14 @@ pub(super) fn cases(view: &View, config: &str, placements: &[PlacementRecord]) -
             }
         })
     };
+
     let recent = |record: &PlacementRecord| {
         let id = StreamId(record.id);
         let stream =
             view.stream(id).cloned().unwrap_or_else(|| unplaced(id, &record.stream, &record.content_type));
         Case { stream, proposer: Some(NodeId(record.proposer)), is_made_up: false }
     };
+
     let mut cases: Vec<Case> =
         placements.iter().rev().step_by(placements.len().div_ceil(RECENT).max(1)).map(recent).collect();
     cases.extend(paths_in(config).take(CONFIGURED).map(|prefix| under(&prefix)));
@@ -59,6 +61,7 @@ pub(super) fn cases(view: &View, config: &str, placements: &[PlacementRecord]) -
     if cases.is_empty() {
         cases.push(under("/"));
     }
+
     let mut names = BTreeSet::new();
     cases.retain(|case| names.insert(case.stream.name.clone()));
     cases

@@ -59,12 +59,14 @@ impl Workload {
         let mut streams = Vec::new();
         let mut phases = BTreeMap::new();
         let mut indexes: BTreeMap<&str, usize> = BTreeMap::new();
+
         for sample in &samples {
             for it in &sample.nodes {
                 let node =
                     Node { labels: it.labels.clone(), draining: it.draining, ..Node::new(it.id, it.slots) };
                 nodes.entry(it.id).or_insert(Named { name: it.id.to_string(), node });
             }
+
             let mut phase = Vec::new();
             for stream in &sample.streams {
                 let mut traffic = Traffic::default();
@@ -86,6 +88,7 @@ impl Workload {
             }
             phases.insert((sample.time - start).div_ceil(1000), phase);
         }
+
         Ok(Workload { nodes: nodes.into_values().collect(), streams, phases })
     }
 

@@ -211,6 +211,7 @@ impl Net for SimHost {
                 let back = state.link(&remote, &self.name).subscribe();
                 (remote, out, back)
             };
+
             // A cut link drops the handshake, so the caller waits as in a real partition.
             for link in [&mut out, &mut back] {
                 let state = link.wait_for(|link| !link.cut).await.map(|link| *link);
@@ -224,6 +225,7 @@ impl Net for SimHost {
             if !matches!(firewall, Ok(Firewall::Accept)) {
                 return Err(refused("connection refused"));
             }
+
             let mut state = self.net.state.lock();
             self.check_alive(&state)?;
             let (mine, my_end) = duplex(64 << 10);
@@ -232,6 +234,7 @@ impl Net for SimHost {
             let listener =
                 state.listeners.get(&(remote.clone(), port)).ok_or_else(|| refused("connection refused"))?;
             listener.send((Box::new(theirs), from)).map_err(|_| refused("connection refused"))?;
+
             let (my_read, my_write) = split(my_end);
             let (their_read, their_write) = split(their_end);
             let timeline = &self.net.timeline;

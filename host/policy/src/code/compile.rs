@@ -175,11 +175,13 @@ fn compile_in_subprocess(component: &[u8], budget: Budget) -> io::Result<Result<
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()?;
+
     if let Some(mut stdin) = process.stdin.take() {
         // The compiler reads all input before it writes. If it exits early, its status gives the reason.
         let _ = stdin.write_all(component);
     }
     let done = process.wait_with_output()?;
+
     let stderr = || {
         let text = String::from_utf8_lossy(&done.stderr);
         text.lines().filter(|line| !line.is_empty()).take(2).collect::<Vec<_>>().join(" ")

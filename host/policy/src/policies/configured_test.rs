@@ -171,12 +171,15 @@ fn push_does_not_require_a_configuration() {
             (param i64 i32 i32 i64 i64) (result i32) (i32.const 256))
         (func (export "headwater:policy/routing@0.3.0#route-request")
             (param i64 i32 i32 i64 i64 i32 i32 i32 i32 i32 i32 i64 i64 i32 i32) (result i32) unreachable))"#;
+
     let wit = include_str!("../../../../wit/0.3.0/policy.wit");
     let component = headwater_guest_build::hostile::component(wit, module).unwrap();
     let policies = policies();
     let digest = digest_of(&component);
+
     let pushed = policies.check_pushed(&component, 1, &|| true).unwrap();
     assert_eq!(pushed.missing_config.as_deref(), Some("zone"));
+
     policies.prepare(digest, component.into()).unwrap();
     let check = |config| policies.check_config(digest, &Config::new(config), 1, &|| true);
     assert_eq!(check("").unwrap_err().to_string(), "the policy needs a configuration: zone");

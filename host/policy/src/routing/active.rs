@@ -95,12 +95,14 @@ impl Policies {
         let Some(active) = active.as_deref() else {
             return RouteOutcome { action: native(), policy: None, fallback: None, used_request: false };
         };
+
         count(&self.counters.routes);
         let pool = &active.routing;
         let digest = active.entry.digest;
         let used_request = pool.program().needs_request();
         let masked = input.request.filter(|_| used_request).map(|it| Masked(it, pool.program().fields()));
         let input = RouteRequest { request: masked.as_ref().map(|it| it as &dyn RequestSource), ..input };
+
         // Such a policy is never suspended, because one client's requests would then fail everyone's.
         let fails_closed = used_request && active.settings.on_failure == OnFailure::Refuse;
         let call = || {
@@ -111,6 +113,7 @@ impl Policies {
             }
             pool.route_timed(&*self.options.clock, &self.counters, input, !fails_closed)
         };
+
         // Interface 0.2.0 lets a policy keep state between calls. The built-in one keeps none.
         let is_pure = active.settings.can_refuse || digest == builtin().0;
         let replay_or_call = || {
@@ -118,6 +121,7 @@ impl Policies {
             active.recent_faults.replay(input, pool.program(), now).map_or_else(call, Err)
         };
         let result = if use_cache && is_pure { pool.cached(input, replay_or_call) } else { call() };
+
         let (action, fallback) = match result.and_then(|it| Ok(validate_action(it, input.here, is_node)?)) {
             Ok(action) => (action, None),
             Err(fault) => {

@@ -34,6 +34,7 @@ fn a_route_is_hidden_only_if_earlier_ones_take_all_of_its_requests() {
         (&["clients='::/0'", "clients='ff00::/8'", "clients='0.0.0.0/0'"], &[2]),
         (&["prefix='/t'", "prefix='/t',clients='::/0'"], &[2]),
     ];
+
     for (routes, lines) in cases {
         let config = Config::new(&format!("route = [{{{}}}]", routes.join("},\n{")));
         let warnings = hidden_routes(&policy.trial(&config).unwrap(), &config);

@@ -53,6 +53,7 @@ fn placement(request: &PlaceRequest<'_>, about: &str, expectation: &str) -> Stri
             ));
         }
     }
+
     let no_labels = BTreeMap::new();
     let mut others = BTreeMap::from([(subject.proposer, &subject.proposer_labels)]);
     if let Some(context) = request.context {
@@ -68,6 +69,7 @@ fn placement(request: &PlaceRequest<'_>, about: &str, expectation: &str) -> Stri
             lines.extend(table("labels", labels));
         }
     }
+
     lines.extend([
         "\n[[place]]\nname = \"recorded placement\"".to_owned(),
         format!("stream = {}", quote(&subject.name)),

@@ -98,6 +98,7 @@ pub(super) fn place_streams(
         proposer: NodeId(proposer),
         proposer_labels: proposer_labels.unwrap_or_default(),
     };
+
     let mut groups = Groups::default();
     let mut gained = BTreeMap::<NodeId, Rates>::new();
     let mut placed = Vec::new();
@@ -109,6 +110,7 @@ pub(super) fn place_streams(
             subject.name =
                 tenant.iter().fold(name, |name, it| name.replace("{tenant}", &it.to_string())).into();
         }
+
         let mut situation = Situation {
             subject: &subject,
             nodes: &nodes,
@@ -122,6 +124,7 @@ pub(super) fn place_streams(
             situation.previous = Some(owner);
             situation.trigger = Trigger::Failover;
         }
+
         let (decided, group) =
             policy.decide_in(&situation, |context| case.state(policy.inputs(), &gained, context))?;
         if let Some(owner) = decided.node {
@@ -149,6 +152,7 @@ fn place(policy: &Trial, case: &PlaceCase, nodes: &[Node]) -> Result<Outcome, Re
     let mut failure = None;
     let mut refusal = None;
     let mut wrong_reason = None;
+
     for PlacedStream { name, tenant, decided } in place_streams(policy, case, nodes, &[])? {
         let detail = || format!("{name}: {}", decided.reason);
         let owner = match decided.node {
@@ -168,6 +172,7 @@ fn place(policy: &Trial, case: &PlaceCase, nodes: &[Node]) -> Result<Outcome, Re
         }
         wrong_reason = wrong_reason.or_else(|| compare_reason(case.reason.as_deref(), &decided.reason));
     }
+
     if case.expect.is("any") && case.fallback.is_none() {
         fallbacks.remove(&Cause::NoAnswer);
     }

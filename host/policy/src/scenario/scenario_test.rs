@@ -70,6 +70,7 @@ fn matching_cases_pass() {
         ownership = { transferring = [1, 2] }
         expect = "here"
     "#;
+
     let outcomes = outcomes(&format!("policy = \"least-ratio\"\n{NODES}{cases}"));
     assert_eq!(outcomes.len(), 6);
     for outcome in outcomes {
@@ -103,6 +104,7 @@ fn mismatches_show_expected_and_actual() {
         ownership = { placed = 2 }
         expect = { forward = 2 }
     "#;
+
     let outcomes = outcomes(&format!("policy = \"other\"\n{NODES}{cases}"));
     assert_eq!(outcomes[0].lines, [differs("other", "least-ratio")]);
     assert_eq!(outcomes[1].lines, [differs("node 1", "node 2")]);
@@ -290,6 +292,7 @@ fn an_exported_context_parses_to_the_same_input() {
         group: Some(Group { streams: 4, home: Some(NodeId(9)), traffic: traffic(8), ..group.clone() }),
         nodes: vec![NodeContext { groups: 5, load: Some(rates), ..node(1) }, node(2)],
     };
+
     let proposer = NodeId(1);
     let proposer_labels = BTreeMap::new();
     let exported = export_placement(&PlaceRequest {
@@ -307,6 +310,7 @@ fn an_exported_context_parses_to_the_same_input() {
         trigger: Trigger::Rebalance,
         context: Some(&context),
     });
+
     let mut parsed = Context { group: Some(group), nodes: vec![node(1), node(2)], ..Context::default() };
     let case = Suite::parse(&exported).unwrap().place.remove(0);
     case.state(Inputs { traffic: true, groups: true }, &BTreeMap::new(), &mut parsed);

@@ -135,8 +135,10 @@ pub fn simulate_while(
     for named in &setup.nodes {
         world.join(named.clone())?;
     }
+
     world.create(setup)?;
     let mut steps = vec![world.step(format!("{} streams placed", setup.streams), 0)?];
+
     for event in &setup.events {
         let before = world.owners();
         let what = world.apply_event(event)?;
@@ -152,6 +154,7 @@ pub fn simulate_while(
             .count();
         steps.push(world.step(what, moved as u64)?);
     }
+
     Ok(Simulated { policy: policy.description().clone(), steps })
 }
 
@@ -324,6 +327,7 @@ impl World<'_> {
         if !(self.time)() {
             return Err(SimulateError::TooSlow);
         }
+
         let stream = self.streams[index].clone();
         let before = stream.owner;
         let (previous, trigger) = stream.refused.unwrap_or((before, trigger));
@@ -335,6 +339,7 @@ impl World<'_> {
             proposer: NodeId(stream.proposer),
             proposer_labels: labels.map(|named| self.policy.visible(&named.node.labels)).unwrap_or_default(),
         };
+
         self.count(before, -1);
         let nodes: Vec<Node> = self.nodes.iter().map(|named| named.node.clone()).collect();
         let current = nodes.iter().find(|node| Some(node.id) == before);
@@ -354,6 +359,7 @@ impl World<'_> {
                 group.home = home.map(NodeId).or(group.home);
             }
         })?;
+
         // A refusal does not take a stream from a live owner.
         let owner = if placed.refused { current.map(|node| node.id) } else { placed.node.map(|node| node.0) };
         self.count(owner, 1);
@@ -362,6 +368,7 @@ impl World<'_> {
                 self.groups.give(prefix, node, by);
             }
         }
+
         let refused = (placed.refused && owner.is_none()).then_some((previous, trigger));
         self.streams[index] = Stream { group, owner, refused, ..stream };
         if let Some(cause) = placed.fallback.filter(|_| !placed.refused) {

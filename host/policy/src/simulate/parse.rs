@@ -40,6 +40,7 @@ pub fn parse_event(text: &str, nodes: &[Named], earlier: &[Event]) -> Result<Eve
     if rest.is_empty() {
         return Err(invalid());
     }
+
     match verb {
         "join" => {
             let joined = earlier.iter().filter_map(|event| match event {

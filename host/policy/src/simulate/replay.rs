@@ -33,6 +33,7 @@ pub fn replay(policy: &Trial, history: &History) -> Result<Simulated, ResourceEr
             proposer: NodeId(record.proposer),
             proposer_labels: policy.visible(&node(history, record.proposer, 1).labels),
         };
+
         let placed = policy.place(&subject, &policy.candidates(&nodes))?;
         let owner = placed.node.map(|node| node.0);
         if let Some(cause) = placed.fallback {
@@ -41,6 +42,7 @@ pub fn replay(policy: &Trial, history: &History) -> Result<Simulated, ResourceEr
         counts.placed(record.owner, owner.unwrap_or(record.owner));
         owners.push(owner);
     }
+
     let what = format!("{} recorded placements, decided again", owners.len());
     let step = step(history, what, owners, fallbacks);
     Ok(Simulated { policy: policy.description().clone(), steps: vec![step] })
@@ -114,6 +116,7 @@ fn step(
         .into_iter()
         .map(|(id, slots)| Named { name: id.to_string(), node: node(history, id, slots) })
         .collect();
+
     let mut numbers = BTreeMap::new();
     let tenants: Vec<u64> = history
         .placements
@@ -123,6 +126,7 @@ fn step(
             *numbers.entry(tenant(record)).or_insert(next)
         })
         .collect();
+
     let differs = |(record, owner): &(&PlacementRecord, &Option<u64>)| **owner != Some(record.owner);
     let moved = history.placements.iter().zip(&owners).filter(differs).count() as u64;
     let spread = Spread::of(&nodes, tenants.into_iter().zip(owners.iter().copied()));

@@ -50,6 +50,7 @@ impl Spread {
                 None => unplaced += 1,
             }
         }
+
         let placed: u64 = counts.values().sum();
         let slots: u64 = nodes.iter().map(|named| u64::from(weight(named))).sum();
         let shares: Vec<Share> = nodes
@@ -67,6 +68,7 @@ impl Spread {
                 }
             })
             .collect();
+
         let fullest = shares.iter().filter_map(|share| share.of_its_share).fold(1.0, f64::max);
         let reached = || tenants.values().map(|nodes| nodes.len() as u64);
         let mean = reached().sum::<u64>() as f64 / tenants.len().max(1) as f64;

@@ -202,12 +202,14 @@ fn place_alike<P: v3::Policy>(component: &[u8], config: &str) {
         (Trigger::Rebalance, v3::Trigger::Rebalance),
         (Trigger::Check, v3::Trigger::Check),
     ];
+
     let mut numbers = Numbers(3);
     for (trigger, sdk_trigger) in triggers.into_iter().cycle().take(inputs() as usize) {
         let (subject, candidates) = case(&mut numbers);
         if candidates.is_empty() {
             continue;
         }
+
         let previous = numbers.count().checked_sub(1);
         let decided = trial.decide(&subject, &candidates, previous.map(NodeId), trigger).expect("runs");
         let choice = match (decided.fallback, decided.node) {
@@ -215,6 +217,7 @@ fn place_alike<P: v3::Policy>(component: &[u8], config: &str) {
             (None, Some(node)) => v3::Choice::Node(node.0),
             (None, None) => v3::Choice::Refuse,
         };
+
         let subject = v3::Subject {
             name: subject.name.to_string(),
             previous,

@@ -55,6 +55,7 @@ impl<'a> TailWriter<'a> {
             anyhow::Ok((tail, checkpoint))
         });
         let mut tails = tails.buffered(CONCURRENCY);
+
         let mut writer = Writer::new(now);
         while let Some((WalTail { stream, runs, eof, close_reason, .. }, mut checkpoint)) =
             tails.try_next().await?
@@ -77,6 +78,7 @@ impl<'a> TailWriter<'a> {
                 }
             }
         }
+
         if !writer.is_empty() {
             self.upload(writer).await?;
         }

@@ -227,12 +227,14 @@ impl Successor {
         } else {
             record.await?;
         }
+
         let processes = Vec::from_iter(restore.state.sessions().map(|live| live.nonce));
         let had_live_session = !processes.is_empty();
         let highest = highest_epoch(&restore.state, self.options.node);
         let streams = restore.state.totals().total();
         let state = restore.state.into_restored(self.options.node);
         let dir = write_generation(self.store(), next, state, dir, progress).await?;
+
         // Before the claim, because the new generation does not show that there was a session.
         if had_live_session {
             progress("waiting until the previous process can no longer serve reads");

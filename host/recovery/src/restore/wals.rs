@@ -118,6 +118,7 @@ impl Wals {
             true => self.treat_as_older_copy(&state),
             false => self.stores.add(&state).await,
         }
+
         let wals = Vec::from_iter(wal::unrecovered(&state));
         let mut unarchived = Unarchived::default();
         for (done, wal) in wals.iter().enumerate() {
@@ -137,6 +138,7 @@ impl Wals {
                 unarchived.note_incomplete(wal.session);
             }
         }
+
         // Planted bug: see tests/simulation/workloads/planted.rs.
         headwater_env::fail_point!("bug.skip_recent_segment", {
             unarchived.segments.clear();
@@ -144,6 +146,7 @@ impl Wals {
         let extended = archive.extend(state, std::mem::take(&mut unarchived.segments)).await;
         let Extended { mut state, has_gap } =
             extended.context("cannot read the metadata in a WAL; pass --older-copy to restore without it")?;
+
         let has_unexplained_gap = has_gap && !unarchived.is_incomplete();
         let is_ahead = has_unexplained_gap || unarchived.shows_lost_entries(&state);
         ensure!(
@@ -153,6 +156,7 @@ impl Wals {
              after log entry {}",
             state.index()
         );
+
         // Earlier versions record no server, so each of their restores would look like a failover.
         let server = archive.store().wal_server().await?.filter(|_| state.version() >= V17);
         let is_doubted = !self.is_older_copy && server.is_some_and(|server| state.may_be_outdated_on(server));
@@ -167,6 +171,7 @@ impl Wals {
             );
             state.branch_idle()?;
         }
+
         Ok(state)
     }
 

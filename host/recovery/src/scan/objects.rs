@@ -63,6 +63,7 @@ pub async fn process<T>(
         index.context("cannot sort the metadata; free space there, or set TMPDIR to another directory")?;
     let objects = || index.objects().map(|(key, pieces)| Referenced { key, state, pieces });
     let (count, total) = objects().fold((0, 0), |(count, bytes), object| (count + 1, bytes + object.size()));
+
     let memory = &Semaphore::new(MEMORY_BYTES as usize);
     let work = &work;
     let clock = &store.env().clock;
@@ -72,6 +73,7 @@ pub async fn process<T>(
         anyhow::Ok((object, result))
     });
     let mut tasks = tasks.buffer_unordered(CONCURRENCY);
+
     let mut finished = 0u64;
     let mut bytes = 0;
     let mut reported = clock.monotonic();

@@ -148,6 +148,7 @@ impl PendingWal {
         is_stale: impl AsyncFn() -> Result<bool>,
     ) -> Result<Result<Vec<WalTail>, Damage>> {
         let Some(range) = range else { return Ok(Err(self.missing(view))) };
+
         let mut replay = TailReplay::new(view, self.session);
         let mut groups = try_replay(store, &range);
         let mut first_loss = None;
@@ -164,6 +165,7 @@ impl PendingWal {
                 first_loss = Some(damage);
             }
         }
+
         let tails = replay.finish();
         let streams = BTreeSet::from_iter(
             tails.iter().filter(|tail| tail.damaged).map(|tail| tail.stream.name.clone()),

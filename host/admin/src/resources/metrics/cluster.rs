@@ -40,6 +40,7 @@ pub fn collect(scrape: &mut Scrape, state: &AdminState) {
     ] {
         scrape.gauge(name, help).set(value);
     }
+
     streams(scrape, state, &view);
     balance(scrape, state, &view);
     health(scrape, &view, &state.metadata.present_nodes(), state.node, state.env.now_ms());

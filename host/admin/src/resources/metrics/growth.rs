@@ -11,6 +11,7 @@ pub fn collect(scrape: &mut Scrape, state: &AdminState) {
     let erasure_age = controller.movement.erasure_age(&view, now_ms).map_or(0, |(age, _)| age.as_secs());
     let collection_age = controller.movement.collection_outage(now).map_or(0, |(age, _)| age.as_secs());
     let snapshot_age = view.archive_snapshot_ms().map_or(0, |at_ms| now_ms.saturating_sub(at_ms) / 1_000);
+
     for (name, help, value) in [
         ("headwater_runs", "Contiguous pieces of streams in data objects.", view.run_count()),
         ("headwater_data_objects", "Data objects that streams refer to.", view.object_count()),
@@ -47,8 +48,10 @@ pub fn collect(scrape: &mut Scrape, state: &AdminState) {
     ] {
         scrape.gauge(name, help).set(value);
     }
+
     let help = "Reads of the metadata from the local disk, which its cache could not serve.";
     scrape.counter("headwater_metadata_reads_total", help).set(metadata.engine_reads());
+
     let free = metadata.disk_space().map_or(0, |(free, _)| free);
     scrape
         .gauge("headwater_data_disk_free_bytes", "Free space for the data directory, or 0 if unknown.")

@@ -80,6 +80,7 @@ impl Job {
                 _ = self.exits.recv() => self.reap(),
             }
         }
+
         let was_asked_to_stop = cancellation.is_cancelled() || stop.signal().await.is_some();
         if was_asked_to_stop {
             let env = self.env.clone();
@@ -89,6 +90,7 @@ impl Job {
             }
             env.timeout(KILL_TIMEOUT, self.wait_for_all(Some(Signal::KILL))).await;
         }
+
         self.sentinel.finish(&self.env).await;
         self.outcome(was_asked_to_stop)
     }
