@@ -2,7 +2,7 @@
 //! store.
 //!
 //! - `harness/`: the simulated cluster; `executor.rs` explains the scheduling
-//! - `scenarios/`: scripted tests, one file per subject
+//! - `scenarios/`: scripted tests, one folder per subject
 //! - `workloads/`: random faults under load; `seeds.rs` explains how to replay a run
 
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "tests use tokio's paused clock directly")]

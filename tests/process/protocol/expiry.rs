@@ -1,6 +1,6 @@
 //! Validation of expiry headers, and append latency during a large sweep.
 //!
-//! Tests of when streams expire are in `tests/simulation/scenarios/expiry.rs`.
+//! Tests of when streams expire are in `tests/simulation/scenarios/lifecycle/expiry.rs`.
 
 use crate::common::three_nodes;
 use anyhow::{Result, ensure};

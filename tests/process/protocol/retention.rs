@@ -1,4 +1,6 @@
-//! The `headwater trim` command. Retention itself is tested in `tests/simulation/scenarios/retention.rs`.
+//! The `headwater trim` command.
+//!
+//! Retention itself is tested in `tests/simulation/scenarios/lifecycle/retention.rs`.
 
 use anyhow::Context;
 use headwater_harness::{reads_everywhere, run};

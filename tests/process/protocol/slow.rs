@@ -1,6 +1,6 @@
 //! Limits on connections, file descriptors and memory, tested over real sockets.
 //!
-//! Client timeouts are tested in `tests/simulation/scenarios/slow_clients.rs`.
+//! Client timeouts are tested in `tests/simulation/scenarios/capacity/slow_clients.rs`.
 
 use anyhow::{Context, Result, ensure};
 use futures_util::future::{select_all, try_join_all};

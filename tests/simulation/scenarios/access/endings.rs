@@ -1,8 +1,8 @@
 //! The permissions for `Headwater-Close-After` and for renewals.
 
-use super::super::endings::{CLOSE_AFTER, close, put};
-use super::super::scenario;
 use super::{ADMIN_TOKEN, ENTRY, OWNER};
+use crate::scenarios::endings::{CLOSE_AFTER, close, put};
+use crate::scenarios::scenario;
 use anyhow::ensure;
 use headwater_harness::batches;
 use serde_json::json;

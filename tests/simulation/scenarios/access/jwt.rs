@@ -1,9 +1,9 @@
 //! JWTs and signed URLs.
 
-use super::super::helpers::{NODES, sleep_ms};
-use super::super::scenario;
 use super::{ENTRY, OWNER};
 use crate::harness::{Cluster, machine};
+use crate::scenarios::helpers::{NODES, sleep_ms};
+use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use base64::Engine;

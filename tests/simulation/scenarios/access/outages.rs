@@ -1,11 +1,11 @@
 //! Time in which a node cannot check credentials starts the waits of close timers again.
 
-use super::super::endings::{CLOSE_AFTER, LIMIT, Wait, post, put, renewal};
-use super::super::helpers::{NODES, retry, sleep_ms};
-use super::super::{scenario, scenario_on};
 use super::jwt::jwt;
 use super::{ALL, APP_TOKEN, ENTRY, OWNER};
 use crate::harness::{Cluster, Reader, Wal, machine};
+use crate::scenarios::endings::{CLOSE_AFTER, LIMIT, Wait, post, put, renewal};
+use crate::scenarios::helpers::{NODES, retry, sleep_ms};
+use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result, ensure};
 use headwater_harness::Client;
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! `append-only` and `trim`.
 
-use super::super::helpers::{BINARY, url};
-use super::super::scenario;
 use super::{ENTRY, OWNER};
 use crate::harness::Cluster;
+use crate::scenarios::helpers::{BINARY, url};
+use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::Response;
 

@@ -1,9 +1,9 @@
 //! A key is used only once a restore would keep it.
 
-use super::super::helpers::{NODES, sleep_ms};
-use super::super::{scenario, scenario_on};
 use super::{APP_TOKEN, OWNER};
 use crate::harness::{Cluster, Wal, machine};
+use crate::scenarios::helpers::{NODES, sleep_ms};
+use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Result, ensure};
 use headwater_env::sim::Offsets;
 

@@ -1,9 +1,9 @@
 //! Every route of both listeners with every kind of bad credential, and the spellings of a path.
 
-use super::super::helpers::{sleep_ms, url};
-use super::super::scenario;
 use super::{ADMIN_TOKEN, ALL, ENTRY, OWNER, READ_TOKEN};
 use crate::harness::{Cluster, until};
+use crate::scenarios::helpers::{sleep_ms, url};
+use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::Response;
 use headwater_harness::openapi::Description;

@@ -1,8 +1,8 @@
 //! A standby that serves again accepts no credential that its successor has dropped.
 
-use super::super::helpers::sleep_ms;
-use super::super::scenario_on;
 use crate::harness::{Cluster, Container, Wal, machine};
+use crate::scenarios::helpers::sleep_ms;
+use crate::scenarios::scenario_on;
 use anyhow::{Result, ensure};
 use headwater_node_server::secret::Variables;
 

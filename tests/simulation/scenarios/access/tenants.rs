@@ -1,8 +1,8 @@
 //! Listing, rate limits, public prefixes, caching, CORS and forwarding.
 
-use super::super::helpers::{sleep_ms, url};
-use super::super::scenario;
 use super::{ALL, ENTRY, OWNER};
+use crate::scenarios::helpers::{sleep_ms, url};
+use crate::scenarios::scenario;
 use anyhow::{Context, ensure};
 use serde_json::json;
 use tokio::time::Instant;

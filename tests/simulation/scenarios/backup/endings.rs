@@ -1,8 +1,8 @@
 //! A backup keeps close reasons and timers.
 
-use super::super::endings::{Wait, close_in_every_way, create, expect_reasons, open};
 use super::{COMMIT, back_up, on_wal, restore, sleep};
 use crate::harness::Wal;
+use crate::scenarios::endings::{Wait, close_in_every_way, create, expect_reasons, open};
 use tokio::time::Instant;
 
 #[test]

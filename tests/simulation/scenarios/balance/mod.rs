@@ -5,6 +5,8 @@ mod cold_pages;
 mod constrained;
 mod groups;
 mod locality;
+mod restarts;
+mod transfers;
 
 use super::helpers::url;
 use crate::harness::{Cluster, until};

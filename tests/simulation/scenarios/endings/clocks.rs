@@ -1,9 +1,9 @@
 //! Wrong clocks close no stream early.
 
-use super::super::helpers::{NODES, next, sleep_ms};
-use super::super::scenario;
 use super::{CLOSE_AFTER, QUICK_RELEASE, Wait, create, open, put, renew};
 use crate::harness::{Cluster, Reader, machine};
+use crate::scenarios::helpers::{NODES, next, sleep_ms};
+use crate::scenarios::scenario;
 use anyhow::Result;
 use futures_util::future::try_join_all;
 use headwater_env::sim::Offsets;

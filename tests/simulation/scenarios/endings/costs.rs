@@ -1,10 +1,10 @@
 //! What the timer costs while it does not fire.
 
-use super::super::helpers::sleep_ms;
-use super::super::scenario_on;
 use super::{CLOSE_AFTER, append, head, open, put, renew};
 use crate::harness::cost::{self, Cost};
 use crate::harness::{Cluster, Wal};
+use crate::scenarios::helpers::sleep_ms;
+use crate::scenarios::scenario_on;
 use anyhow::{Result, ensure};
 use futures_util::future::try_join_all;
 use headwater_store::testing::Op;

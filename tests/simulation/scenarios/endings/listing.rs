@@ -1,9 +1,9 @@
 //! The state of streams in `GET /__ds/streams`, and `order=desc`.
 
-use super::super::helpers::{sleep_ms, url};
-use super::super::{scenario, scenario_on};
 use super::{REASON, close, close_in_every_way, open, put};
 use crate::harness::{Cluster, Wal};
+use crate::scenarios::helpers::{sleep_ms, url};
+use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result, ensure};
 use headwater_store::testing::{Fault, Gate, Op};
 use serde_json::{Value, json};

@@ -1,12 +1,12 @@
 //! Time in which the cluster cannot accept an append starts the wait again.
 
-use super::super::helpers::{BINARY, NODES, next, retry, sleep_ms, url};
-use super::super::{scenario, scenario_on};
 use super::{
     CLOSE_AFTER, LIMIT, QUICK_RELEASE, Wait, create, open, post, put, renew, wait_for_failover,
     wait_for_release,
 };
 use crate::harness::{Cluster, NodeFault, Reader, Wal};
+use crate::scenarios::helpers::{BINARY, NODES, next, retry, sleep_ms, url};
+use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result};
 use futures_util::future::try_join_all;
 use headwater_store::testing::{Fault, Op};

@@ -1,11 +1,11 @@
 //! `Headwater-Close-Reason` is in every response that reports the close, and lasts as long as the stream.
 
-use super::super::helpers::{retry, sleep_ms, url};
-use super::super::scenario;
 use super::{
     CLOSE_AFTER, REASON, as_producer, close, expect_closed, head, post, put, renewal, wait_for_release,
 };
 use crate::harness::{CLIENT_PORT, Cluster, Reader};
+use crate::scenarios::helpers::{retry, sleep_ms, url};
+use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_env::Connection;
 use headwater_harness::Response;

@@ -1,12 +1,12 @@
 //! `POST {stream}/__ds/renew`.
 
-use super::super::helpers::{NODES, next, retry, sleep_ms, url};
-use super::super::{scenario, scenario_on};
 use super::{
     REASON, Wait, append, close, create, expect_closed, expect_problem, open, post, put, renew, renewal,
     wait_for_failover,
 };
 use crate::harness::{Reader, Wal};
+use crate::scenarios::helpers::{NODES, next, retry, sleep_ms, url};
+use crate::scenarios::{scenario, scenario_on};
 use anyhow::ensure;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -1,12 +1,12 @@
 //! Which streams get a timer, and which headers are refused.
 
-use super::super::helpers::{next, url};
-use super::super::scenario;
 use super::{
     CLOSE_AFTER, REASON, Wait, close, create, expect_closed, expect_open, expect_problem, head, open, post,
     put, renewal,
 };
 use crate::harness::Cluster;
+use crate::scenarios::helpers::{next, url};
+use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use headwater_harness::Response;
 use serde_json::json;

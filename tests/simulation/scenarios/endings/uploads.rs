@@ -1,9 +1,9 @@
 //! An upload that outlasts its stream's close timer or TTL.
 
-use super::super::helpers::{Socket, next, sleep_ms};
-use super::super::scenario;
 use super::{TEXT, Wait, create, open, put};
 use crate::harness::{CLIENT_PORT, Cluster, Reader};
+use crate::scenarios::helpers::{Socket, next, sleep_ms};
+use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use tokio::time::Instant;
 

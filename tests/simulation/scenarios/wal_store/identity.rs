@@ -3,7 +3,7 @@
 use super::{OTHER, WAL, groups, on_both_formats, on_format, session_of};
 use crate::harness::{Cluster, Wal, machine, until};
 use crate::scenarios::helpers::{NODES, sleep_ms};
-use crate::scenarios::store_identity::expect_refused;
+use crate::scenarios::start::store_identity::expect_refused;
 use anyhow::{Result, ensure};
 use futures_util::TryStreamExt;
 use headwater_store::layout;

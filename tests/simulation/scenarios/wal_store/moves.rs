@@ -2,8 +2,8 @@
 
 use super::{OTHER, WAL, groups, on_both_formats, on_format, restart_with, session_of};
 use crate::harness::{Cluster, Wal, until};
-use crate::scenarios::diagnosis::{expect_healthy, expect_named};
 use crate::scenarios::helpers::{BINARY, NODES, sleep_ms, url};
+use crate::scenarios::operations::diagnosis::{expect_healthy, expect_named};
 use anyhow::{Result, ensure};
 use headwater_harness::load::Shape;
 use headwater_metadata::Command;

@@ -2,8 +2,8 @@
 
 use super::{groups, on_both_formats, on_format, session_of};
 use crate::harness::{Wal, until};
-use crate::scenarios::diagnosis::{expect_healthy, expect_named, problems};
 use crate::scenarios::helpers::{BINARY, NODES, sleep_ms, url};
+use crate::scenarios::operations::diagnosis::{expect_healthy, expect_named, problems};
 use anyhow::ensure;
 use headwater_store::testing::{Fault, Op};
 

@@ -1,0 +1,7 @@
+//! A stream from its first append until it is released, trimmed or expired.
+
+mod expiry;
+mod finished;
+mod first_token;
+mod retention;
+mod short_streams;

@@ -1,0 +1,8 @@
+//! Nodes that join, leave and are replaced, and the version that they share.
+
+mod pruning;
+mod redeployment;
+mod removal;
+mod replacement;
+mod versions;
+mod zones;

@@ -1,0 +1,144 @@
+//! Redeployments that reuse node ids, or that leave few voters.
+
+use crate::harness::{Cluster, machine};
+use crate::scenarios::helpers::sleep_ms;
+use crate::scenarios::scenario;
+use anyhow::{Result, ensure};
+use headwater_node::Exit;
+use http::Method;
+use std::time::Duration;
+use tokio::time::Instant;
+
+#[test]
+fn all_nodes_are_replaced_at_once_under_their_own_ids() {
+    for (size, voters) in [(3, 3), (2, 3), (1, 3), (1, 1)] {
+        scenario(async |cluster| {
+            cluster.configure(move |config| config.voters = voters);
+            cluster.bootstrap(size).await;
+            cluster.open_stream("/a").await?;
+            let start = Instant::now();
+            let mut successors =
+                Vec::from_iter((1..=size).map(|node| cluster.container(10 + node, node, false)));
+            for node in 1..=size {
+                ensure!(cluster.wait_for_exit(node).await? == Exit::Replaced);
+                cluster.erase(&machine(node));
+            }
+            for successor in &mut successors {
+                successor.ready(cluster).await?;
+                cluster.create(successor.host, &format!("/after/{}", successor.host)).await;
+                ensure!(cluster.read(successor.host, "/a").await == "first,");
+            }
+            ensure!(start.elapsed() < Duration::from_secs(8), "{size} nodes took {:?}", start.elapsed());
+            sleep_ms(7_000).await;
+            let status = cluster.api(11).cluster().await?;
+            let count = |role: &str| status[role].as_array().map(|members| members.len() as u64);
+            ensure!((count("voters"), count("learners")) == (Some(size), Some(0)), "{status}");
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_sole_voter_survives_the_death_of_a_successor_with_a_new_id() {
+    scenario(async |cluster| {
+        cluster.configure(|config| config.voters = 1);
+        cluster.start_ready(1).await;
+        cluster.start_ready(2).await;
+        cluster.kill(2);
+        cluster.create(1, "/a").await;
+        ensure!(cluster.voters() == [1].into());
+        Ok(())
+    });
+}
+
+#[test]
+fn a_group_of_two_survives_a_stop_after_a_replacement() {
+    for (stopped, survivor) in [(2, 3), (3, 2)] {
+        scenario(async |cluster| {
+            cluster.bootstrap(2).await;
+            cluster.replace(1, 3, false).await;
+            sleep_ms(61_000).await;
+            cluster.stop(stopped).await;
+            ensure!(cluster.voters() == [survivor].into(), "{:?}", cluster.voters());
+            cluster.create(survivor, "/a").await;
+            cluster.start_ready(stopped).await;
+            ensure!(cluster.voters() == [2, 3].into(), "{:?}", cluster.voters());
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_voter_that_was_down_for_long_makes_up_for_a_crash() {
+    scenario(async |cluster| {
+        cluster.bootstrap(3).await;
+        cluster.stop(1).await;
+        sleep_ms(if headwater_harness::is_long() { 3_600_000 } else { 70_000 }).await;
+        cluster.kill(2);
+        cluster.start_ready(1).await;
+        cluster.create(1, "/a").await;
+        ensure!(cluster.voters() == [1, 2, 3].into());
+        Ok(())
+    });
+}
+
+#[test]
+fn two_destroyed_machines_get_a_plain_cause_and_later_the_way_out() {
+    scenario(async |cluster| {
+        cluster.bootstrap(3).await;
+        ensure!(cluster.wait_for_leader().await == 1);
+        (2..=3).for_each(|node| cluster.kill(node));
+        sleep_ms(10_000).await;
+        let (_, all) = cluster.diagnose(1).await?;
+        ensure!(!all.contains("restore"), "{all}");
+
+        let error = cluster.container(4, 4, false).wait().await.expect_err("there is no quorum").to_string();
+        let (_, all) = cluster.diagnose(1).await?;
+        ensure!(error.contains("no quorum (unreachable: node 2, node 3)"), "{error}");
+        for text in [error, all] {
+            ensure!(text.contains("gone for good") && text.contains("headwater restore"), "{text}");
+        }
+        Ok(())
+    });
+}
+
+async fn label_warning(cluster: &Cluster) -> Result<Option<String>> {
+    // The diagnosis is cached.
+    sleep_ms(1_100).await;
+    let (codes, all) = cluster.diagnose(1).await?;
+    Ok(codes.contains(&"labels_ignored".to_owned()).then_some(all))
+}
+
+#[test]
+fn a_changed_label_flag_is_reported_unless_an_operator_has_overridden_it() {
+    scenario(async |cluster| {
+        let label = async |cluster: &Cluster, labels: &str| {
+            let body = format!(r#"{{"labels":{labels}}}"#);
+            assert_eq!(cluster.admin(1, Method::POST, "/admin/nodes/3", &body).await.status, 200);
+        };
+        let restart = async |cluster: &mut Cluster, zone| {
+            cluster.stop(3).await;
+            cluster.zones.insert(3, zone);
+            cluster.start_ready(3).await;
+        };
+        cluster.start_in_zones("abc").await;
+        restart(cluster, 'a').await;
+        label(cluster, r#"{"zone":"c","rack":"7"}"#).await;
+        let warning = label_warning(cluster).await?.unwrap_or_default();
+        ensure!(warning.contains("run `headwater label 3 zone=a`"), "{warning}");
+        // The operator confirms the stored zone, then follows the advice, and then chooses a third one.
+        for labels in [r#"{"zone":"c","rack":"7"}"#, r#"{"zone":"a"}"#, r#"{"zone":"d"}"#] {
+            label(cluster, labels).await;
+            ensure!(label_warning(cluster).await?.is_none(), "{labels}");
+        }
+        restart(cluster, 'a').await;
+        ensure!(label_warning(cluster).await?.is_none());
+
+        cluster.configure(|config| config.labels.extend([("region".to_owned(), "it's $new".to_owned())]));
+        restart(cluster, 'b').await;
+        let warning = label_warning(cluster).await?.unwrap_or_default();
+        ensure!(warning.contains("label 3 'region=it'") && warning.contains("s $new' zone=b`"), "{warning}");
+        cluster.assert_converged().await;
+        Ok(())
+    });
+}

@@ -1,0 +1,5 @@
+//! Slow links, DNS and TLS.
+
+mod distance;
+mod dns;
+mod tls;

@@ -1,0 +1,7 @@
+//! What an operator can see and repair.
+
+mod admin;
+mod conditions;
+pub mod diagnosis;
+mod repairs;
+mod traffic;

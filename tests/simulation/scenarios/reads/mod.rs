@@ -1,0 +1,7 @@
+//! Catch-up reads and live readers.
+
+mod catch_up;
+mod compression;
+mod fan_out;
+mod history;
+mod relays;

@@ -1,0 +1,10 @@
+//! Appends and other requests: forwarding, batches, conditions, deadlines and cost.
+
+mod append_cost;
+mod batches;
+mod conditional_changes;
+mod forwarding;
+mod if_match;
+mod in_flight;
+mod responses;
+mod uploads;

@@ -1,0 +1,195 @@
+//! `serve --single`: deployments in which the old or the new container is faulty.
+
+use super::auto_restore::restores;
+use super::standby::with_single;
+use crate::harness::{Cluster, Container, ContainerFault, Supervisor, machine};
+use crate::scenarios::helpers::sleep_ms;
+use anyhow::{Result, ensure};
+use http::Method;
+use std::time::Duration;
+use tokio::time::Instant;
+
+#[test]
+fn a_predecessor_that_responds_without_its_store_is_replaced_by_a_restore() {
+    for fault in [ContainerFault::RefusedStore, ContainerFault::HangingStores] {
+        with_single(async |cluster, first| {
+            let mut old = Supervisor::adopt(first);
+            old.set_fault(cluster, Some(fault));
+            let start = Instant::now();
+            let _new = cluster.deploy(2).await?;
+            cluster.append(2, "/a", "2").await;
+            ensure!(start.elapsed() < Duration::from_secs(20), "{fault:?}: {:?}", start.elapsed());
+            ensure!(cluster.read(2, "/a").await == "12" && restores(cluster).await == 1);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_small_disk_fails_before_anything_is_fenced() {
+    for is_cut in [false, true] {
+        with_single(async |cluster, first| {
+            if is_cut {
+                cluster.world.cut(&machine(1), &machine(2));
+            }
+            for free_bytes in [4 << 10, 256 << 10, 3 << 20] {
+                let mut new = cluster.new_container(2);
+                cluster.world.disk(&machine(2)).set_free_space(Some(free_bytes));
+                let error = new.wait().await.expect_err("the disk is too small").to_string();
+                ensure!(!is_cut || error.contains("Enlarge the disk"), "{error}");
+                cluster.create(1, &format!("/{free_bytes}")).await;
+                ensure!(first.responds(cluster, "/ready").await && restores(cluster).await == 0);
+            }
+            let mut new = cluster.new_container(2);
+            cluster.world.disk(&machine(2)).set_free_space(Some(16 << 20));
+            new.ready(cluster).await?;
+            ensure!(cluster.read(2, "/a").await == "1");
+            Ok(())
+        });
+    }
+}
+
+/// Restarts a container for some seconds, and returns in how many of them `other` was not ready.
+async fn supervise(
+    cluster: &mut Cluster,
+    supervisor: &mut Supervisor,
+    other: &Container,
+    seconds: u64,
+) -> u64 {
+    let mut outage = 0;
+    for _ in 0..seconds {
+        supervisor.step(cluster);
+        sleep_ms(1_000).await;
+        if !other.responds(cluster, "/ready").await {
+            outage += 1;
+        }
+    }
+    outage
+}
+
+/// Lets the starts on host 2 fail until `first` has had the time to return.
+async fn fail_starts(cluster: &mut Cluster, first: &Container, fault: ContainerFault) -> Result<Supervisor> {
+    let mut failing = Supervisor::new(2);
+    failing.set_fault(cluster, Some(fault));
+    ensure!(supervise(cluster, &mut failing, first, 50).await > 0, "{fault:?} has displaced nobody");
+    ensure!(first.responds(cluster, "/ready").await, "{fault:?} keeps the standby out");
+    Ok(failing)
+}
+
+#[test]
+fn starts_that_never_serve_leave_the_service_to_the_standby() {
+    for (fault, is_cut) in [
+        (ContainerFault::CrashAfter("start.fenced"), true),
+        (ContainerFault::CrashLoop(Duration::from_secs(4)), false),
+        (ContainerFault::HangAfter("start.joined"), true),
+    ] {
+        with_single(async |cluster, first| {
+            if is_cut {
+                cluster.world.cut(&machine(1), &machine(2));
+            }
+            let mut failing = fail_starts(cluster, &first, fault).await?;
+            ensure!(supervise(cluster, &mut failing, &first, 40).await == 0, "{fault:?} keeps displacing it");
+            ensure!(cluster.read(1, "/a").await == "1");
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_start_that_hangs_until_it_is_replaced_is_held_too() {
+    with_single(async |cluster, first| {
+        let mut failing = Supervisor::new(2);
+        failing.set_fault(cluster, Some(ContainerFault::HangAfter("start.registered")));
+        ensure!(supervise(cluster, &mut failing, &first, 100).await > 0);
+        ensure!(supervise(cluster, &mut failing, &first, 40).await == 0 && failing.starts == 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_held_start_goes_ahead_after_its_delay() {
+    with_single(async |cluster, first| {
+        let mut held = fail_starts(cluster, &first, ContainerFault::CrashAfter("start.registered")).await?;
+        ensure!(cluster.request(2, Method::GET, "/__ds/started", "").await.status == 503);
+        held.set_fault(cluster, None);
+        supervise(cluster, &mut held, &first, 100).await;
+        ensure!(held.starts == 3 && held.is_ready(cluster).await && first.is_standby(cluster).await);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_held_start_goes_ahead_once_nobody_serves() {
+    with_single(async |cluster, first| {
+        let mut held = fail_starts(cluster, &first, ContainerFault::CrashAfter("start.registered")).await?;
+        held.set_fault(cluster, None);
+        first.stop().await?;
+        sleep_ms(16_000).await;
+        ensure!(held.is_ready(cluster).await);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_start_that_replaces_nobody_does_not_restart_the_wait_of_a_standby() {
+    with_single(async |cluster, first| {
+        let mut second = Supervisor::adopt(cluster.deploy(2).await?);
+        sleep_ms(20_000).await;
+        second.set_fault(cluster, Some(ContainerFault::RefusedStore));
+        let start = Instant::now();
+        cluster.world.cut(&machine(2), &machine(3));
+        sleep_ms(16_000).await;
+        let mut failing = Supervisor::new(3);
+        failing.set_fault(cluster, Some(ContainerFault::CrashAfter("start.declared")));
+        failing.step(cluster);
+        while !first.responds(cluster, "/ready").await {
+            ensure!(start.elapsed() < Duration::from_secs(40), "nobody serves");
+            sleep_ms(500).await;
+        }
+        ensure!(cluster.read(1, "/a").await == "1");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_corrected_deployment_is_not_held_and_outlasts_the_held_one() {
+    with_single(async |cluster, first| {
+        let mut held = fail_starts(cluster, &first, ContainerFault::CrashAfter("start.registered")).await?;
+        cluster.flags = vec!["--allow-listing"];
+        let start = Instant::now();
+        let corrected = cluster.deploy(3).await?;
+        ensure!(start.elapsed() < Duration::from_secs(5), "{:?}", start.elapsed());
+        ensure!(supervise(cluster, &mut held, &corrected, 100).await == 0);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_container_that_is_alone_is_never_held_and_leaves_few_records() {
+    with_single(async |cluster, first| {
+        first.stop().await?;
+        for _ in 0..24 {
+            let doomed = cluster.new_container(2);
+            doomed.fail_point("start.declared", "exit");
+            sleep_ms(2_000).await;
+            ensure!(doomed.has_exited());
+        }
+        // The newest, the 16 before it, and the one that has served.
+        ensure!(cluster.stored("starts/").await.len() == 18);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_fresh_start_that_loses_to_a_standby_replaces_it_afterwards() {
+    with_single(async |cluster, mut first| {
+        cluster.deploy(2).await?.stop().await?;
+        let mut slow = cluster.new_container(3);
+        slow.fail_point("start.planned", "pause");
+        first.ready(cluster).await?;
+        slow.fail_point("start.planned", "off");
+        slow.ready(cluster).await?;
+        ensure!(cluster.read(3, "/a").await == "1");
+        first.wait_for_standby(cluster).await
+    });
+}

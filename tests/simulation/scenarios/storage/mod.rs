@@ -1,0 +1,9 @@
+//! What nodes ask of the store and of their disks, and how they handle faults of either.
+
+mod ageing;
+mod background_requests;
+mod metadata_disk;
+mod storage_class;
+mod store_faults;
+mod stragglers;
+mod wal;

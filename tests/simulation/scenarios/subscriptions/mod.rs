@@ -1,0 +1,4 @@
+//! Subscriptions that wake pull workers or call webhooks.
+
+mod pull;
+mod webhooks;
