@@ -2,8 +2,8 @@
 //!
 //! 1. `conn` accepts the connection and enforces its timeouts.
 //! 2. `frontend` assigns a request id and a deadline, `access` checks the credential, and `request` parses the
-//!    headers. `probe` and `public_admin` take their requests before that.
-//! 3. `route` decides whether to serve, redirect or forward it. `batch` carries small appends to their owner.
+//!    headers. `process` takes probes and admin requests before that.
+//! 3. `route` decides whether to serve, redirect or forward it. `channel` carries small appends to their owner.
 //! 4. `handlers` runs the stream or subscription operation. Live reads get their data from `fanout`.
 //! 5. `error` maps a failure to a status, and `response` adds the common headers.
 //! 6. `observation` records the latency and ends the span.
@@ -11,17 +11,14 @@
 //! At each step, `capacity` accounts for the memory that the client causes.
 
 mod access;
-mod admission;
-mod batch;
 mod body;
 mod capacity;
-mod clients;
+mod channel;
 pub mod compat;
 mod compression;
 mod conn;
 mod cors;
 mod counters;
-mod detach;
 mod error;
 mod etag;
 mod fanout;
@@ -29,15 +26,8 @@ mod frontend;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
 mod handlers;
-mod json_splitter;
-mod memory;
 mod observation;
-mod overload;
-mod peer_handler;
-mod present;
-mod probe;
 mod process;
-mod public_admin;
 mod quorum;
 mod quota;
 mod request;
@@ -45,8 +35,6 @@ mod response;
 mod route;
 mod settings;
 mod shared;
-mod shares;
-mod spelling;
 mod target;
 mod upload;
 mod versions;
@@ -54,18 +42,18 @@ mod versions;
 pub use body::{Body, BoxError};
 #[doc(hidden)]
 pub use capacity::CapacityCounterSnapshot;
+pub use capacity::memory::{MemoryOptions, Pressure};
+pub use capacity::overload::{Limit, Overload};
 pub use conn::listener::{listen, listen_without_node};
 pub use conn::{connection, rejection};
 pub use cors::parse_origin;
 pub use counters::{CounterSnapshot, Counters};
 #[doc(hidden)]
 pub use fanout::FanoutCounterSnapshot;
+pub use frontend::peer_handler::{register_frontend, register_starting};
 pub use frontend::{Dependencies, Frontend, starting};
-pub use memory::{MemoryOptions, Pressure};
 pub use observation::{RequestLatency, Traffic};
-pub use overload::{Limit, Overload};
-pub use peer_handler::{register_frontend, register_starting};
-pub use probe::{Probe, ProbeCheck, StartedFlag};
 pub use process::ProcessRoutes;
-pub use public_admin::{AdminService, PublicAdmin};
+pub use process::probe::{Probe, ProbeCheck, StartedFlag};
+pub use process::public_admin::{AdminService, PublicAdmin};
 pub use settings::{Routing, Settings};

@@ -1,6 +1,6 @@
 //! Settings of the frontend.
 
-use crate::memory::MemoryOptions;
+use crate::capacity::memory::MemoryOptions;
 use headwater_node_protocol::limits;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};

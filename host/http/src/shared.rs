@@ -1,16 +1,16 @@
 //! State shared by all requests of a frontend.
 
-use crate::batch::Channels;
 use crate::capacity::Capacity;
+use crate::capacity::overload::Admission;
+use crate::channel::Channels;
 use crate::compression::Compression;
 use crate::counters::Counters;
 use crate::error::{Problem, RETRY_AFTER};
 use crate::fanout::Audiences;
-use crate::json_splitter::JsonSplitter;
+use crate::handlers::json_splitter::JsonSplitter;
 use crate::observation::RequestStats;
-use crate::overload::Admission;
-use crate::probe::ProbeCheck;
 use crate::process::ProcessRoutes;
+use crate::process::probe::ProbeCheck;
 use crate::settings::Settings;
 use arc_swap::ArcSwapOption;
 use headwater_env::{Env, count};

@@ -13,6 +13,8 @@ PROFILES = RESULTS / "callgrind"
 # The tasks of client connections and of channels. Heartbeats and commits follow the clock, so they would add noise.
 TASKS = [
     "headwater_node_http::conn::listener::serve::{{closure}}",
+    "headwater_node_http::channel::receiver::serve::{{closure}}",
+    # The same task in older binaries.
     "headwater_node_http::batch::receiver::serve::{{closure}}",
 ]
 

@@ -3,7 +3,7 @@
 //! Samples of the resident memory come too late for a burst. So the pressure is that of the last sample plus
 //! everything that has been charged since.
 
-use crate::memory::Pressure;
+use super::memory::Pressure;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicUsize};

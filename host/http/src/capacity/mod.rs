@@ -1,5 +1,14 @@
-//! Keeps the memory that clients cause within the node's limit. See "Memory" in `docs/design/requests.md`.
+//! Keeps clients within the node's limits. See "Memory" in `docs/design/requests.md`.
 //!
+//! Which clients a full node refuses:
+//!
+//! - `overload`: the limits, and the record of recent refusals
+//! - `admission`: refuses live readers before writers
+//! - `shares`: divides live readers evenly among credentials
+//!
+//! The memory that clients cause:
+//!
+//! - `memory`: the frontend's parts of the limit, and how close the node is to it
 //! - `ledger`: counts connections and requests, which may use any memory that is free
 //! - `request`: admits a request
 //! - `share`: a fixed share for bodies, which slow clients cannot keep while others need it
@@ -8,12 +17,16 @@
 //! - `events`: bounds the frames that an SSE response has queued
 //! - `outbox`: finds out when a connection has written a frame
 
+pub mod admission;
 mod events;
 mod ledger;
+pub mod memory;
 mod outbox;
+pub mod overload;
 mod request;
 mod response;
 mod share;
+mod shares;
 mod slow;
 
 pub use events::{EventQueue, SMALL_PIECE, SMALLEST_PIECE};
@@ -23,9 +36,9 @@ pub use response::{Abort, Origin, PEER_WINDOW, ResponseMemory, hold_until_writte
 pub use share::{Parked, Reservation, Share};
 pub use slow::{SlowClients, Watch};
 
-use crate::memory::{MemoryOptions, Pressure};
 use crate::shared::Shared;
 use headwater_env::{Env, add};
+use memory::{MemoryOptions, Pressure};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;

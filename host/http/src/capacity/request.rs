@@ -3,9 +3,9 @@
 //! HTTP/2 connections and other nodes can bring any number of requests at once, and each may wait for seconds.
 
 use super::ledger::{Charge, Ledger, Use};
+use super::memory::{LOW_MEMORY, Pressure};
+use super::overload::ClientConnection;
 use crate::error::{Problem, RETRY_AFTER};
-use crate::memory::{LOW_MEMORY, Pressure};
-use crate::overload::ClientConnection;
 use crate::shared::Shared;
 use headwater_env::count;
 use http::{Request, Version};

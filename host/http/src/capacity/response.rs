@@ -4,13 +4,13 @@
 //! reservation and makes it again, so that a waiting request holds no data.
 
 use super::outbox::Outbox;
+use super::overload::ClientConnection;
 use super::request::ALLOWANCE;
 use super::share::{Reservation, SLOW_AFTER, Share};
 use super::slow::Watch;
 use crate::body::{Body, BoxError};
 use crate::conn::executor;
 use crate::error::{Problem, RETRY_AFTER};
-use crate::overload::ClientConnection;
 use crate::shared::Shared;
 use bytes::Bytes;
 use futures_util::future::AbortHandle;

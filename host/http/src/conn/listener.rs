@@ -3,6 +3,7 @@
 //! Connections beyond the limit, and all connections during startup, go to `unavailable`, a bounded number at a time.
 //! `accept` errors are counted and retried. On shutdown, requests in flight get a grace period.
 
+use crate::capacity::overload::{ClientConnection, Limit};
 use crate::conn::connection::{self, Ended, Executor, Handlers, Timeouts};
 use crate::conn::framing::Guarded;
 use crate::conn::metered::Metered;
@@ -12,7 +13,6 @@ use crate::counters::Gauge;
 use crate::error::Problem;
 use crate::fanout::deliverable;
 use crate::frontend::Frontend;
-use crate::overload::{ClientConnection, Limit};
 use crate::process::ProcessRoutes;
 use headwater_env::{BoxFuture, Connection, Env, Listener, count};
 use headwater_node_protocol::headers::mark_https;

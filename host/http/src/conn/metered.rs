@@ -5,9 +5,9 @@
 use super::framing::Guarded;
 use super::header_block::HeaderBlocks;
 use super::rejection;
+use crate::capacity::memory::Pressure;
+use crate::capacity::overload::ClientConnection;
 use crate::capacity::{ALLOWANCE, Charge, Use, Watch};
-use crate::memory::Pressure;
-use crate::overload::ClientConnection;
 use crate::shared::Shared;
 use futures_util::task::AtomicWaker;
 use headwater_env::{Clock, Env};

@@ -3,8 +3,8 @@
 use crate::body::Body;
 use crate::error::{Problem, RETRY_AFTER};
 use crate::handlers::live;
-use crate::probe::Probe;
 use crate::process::ProcessRoutes;
+use crate::process::probe::Probe;
 use crate::request::is_event_source;
 use crate::response;
 use crate::shared::Shared;

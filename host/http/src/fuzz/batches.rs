@@ -1,6 +1,6 @@
 //! The frames of a channel of forwarded appends.
 
-use crate::batch::frame::{self, Frame, Frames};
+use crate::channel::frame::{self, Frame, Frames};
 use bytes::Bytes;
 
 /// Decodes arbitrary bytes. The result must not depend on the chunks, and must survive being encoded again.

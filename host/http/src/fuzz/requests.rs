@@ -7,7 +7,7 @@ use crate::etag;
 use crate::handlers::subscriptions::body;
 use crate::handlers::subscriptions::path::{self, Action, Resource};
 use crate::handlers::{data, listing, signed_url};
-use crate::present::Present;
+use crate::request::present::Present;
 use crate::request::{check_target, parse_head};
 use crate::response;
 use headwater_node_protocol::{fields, headers};

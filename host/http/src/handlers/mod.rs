@@ -1,15 +1,14 @@
 //! Request handlers and the responses they build.
 
 pub mod action;
-pub mod appends;
+pub mod batch;
 pub mod data;
-mod follow;
 mod history;
+pub mod json_splitter;
 pub mod listing;
 pub mod live;
 pub mod reserved;
 pub mod signed_url;
 pub mod stream;
 pub mod subscriptions;
-mod tail;
 mod usage;

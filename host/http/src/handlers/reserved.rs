@@ -1,6 +1,6 @@
 //! Authorizes requests to `{root}/__ds/…` and selects their handler.
 
-use super::{action, appends, listing, signed_url, subscriptions, usage};
+use super::{action, batch, listing, signed_url, subscriptions, usage};
 use crate::access::{Credential, Gate};
 use crate::body::Body;
 use crate::capacity::Origin;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 /// The routes that are no part of subscriptions.
 const ROUTES: [&str; 6] =
-    [appends::PATH, action::TRIM, action::RENEW, listing::PATH, usage::PATH, signed_url::PATH];
+    [batch::PATH, action::TRIM, action::RENEW, listing::PATH, usage::PATH, signed_url::PATH];
 
 pub async fn handle(
     shared: &Arc<Shared>,

@@ -3,10 +3,10 @@
 //! The owner serves it or responds 503, and never forwards or redirects it again. `resend.rs` decides whether
 //! this node makes another attempt.
 
-use super::client::CLIENT;
+use super::client_address::CLIENT;
 use super::forward_sse;
-use crate::batch;
 use crate::body::Body;
+use crate::channel;
 use crate::error::Problem;
 use crate::response;
 use crate::shared::Shared;
@@ -39,7 +39,7 @@ pub async fn forward(
     }
 
     let keep_alive = (head.method == Method::POST).then_some(KeepAlive { head, client });
-    let is_small = head.method == Method::POST && !upload.is_held_back() && upload.fits(batch::MAX_BODY);
+    let is_small = head.method == Method::POST && !upload.is_held_back() && upload.fits(channel::MAX_BODY);
     let batched = is_small.then(|| shared.log.view()).filter(|view| view.version() >= V16);
     if let Some(owner) = batched.and_then(|view| view.session_of(node)) {
         let body = upload.buffer(keep_alive).await?;

@@ -7,8 +7,8 @@
 //! The owner keeps sending while the client is slow. If there is no memory for that, the response ends, and the client
 //! reconnects from its last offset.
 
-use crate::admission::AdmittedReader;
 use crate::body::{Body, BoxError};
+use crate::capacity::admission::AdmittedReader;
 use crate::capacity::{EventQueue, Origin, Parked, SMALL_PIECE};
 use crate::counters::Gauge;
 use crate::fanout::MAX_PIECE;

@@ -1,7 +1,7 @@
 //! Presents an HTTP request to the policy. Nothing is parsed or copied until the policy needs it.
 
-use super::client;
-use crate::overload::ClientConnection;
+use super::client_address;
+use crate::capacity::overload::ClientConnection;
 use crate::request::Sender;
 use crate::shared::Shared;
 use headwater_node_auth::signature;
@@ -32,12 +32,12 @@ impl RequestSource for PolicyInput<'_> {
 
     fn client(&self) -> Option<IpAddr> {
         match self.sender {
-            Sender::Client => client::resolve(
+            Sender::Client => client_address::resolve(
                 self.connection?.remote,
                 &self.head.headers,
                 &self.shared.settings.trusted_proxies,
             ),
-            Sender::Peer => client::from_peer(&self.head.headers),
+            Sender::Peer => client_address::from_peer(&self.head.headers),
         }
     }
 

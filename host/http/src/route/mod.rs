@@ -1,25 +1,25 @@
-//! Routes a stream request. `step.rs` and `policy.rs` decide, and [`Router`] does the I/O.
+//! Routes a stream request. `step.rs` and `validate.rs` decide, and [`Router`] does the I/O.
 
-mod admission;
 mod archive;
-mod client;
+mod call;
+mod client_address;
 mod forward;
 mod forward_sse;
 mod input;
 mod local;
-mod policy;
 mod redirect;
 mod relay;
 mod remote;
 mod resend;
 mod reserve;
 mod step;
+mod validate;
 
-pub use client::CLIENT;
+pub use client_address::CLIENT;
 pub use forward::{forward, passed_on, requested_host};
 pub use input::PolicyInput;
-pub use policy::owner_of;
 pub use resend::{Resends, Setback};
+pub use validate::owner_of;
 
 use crate::body::Body;
 use crate::error::{Problem, RETRY_AFTER};
@@ -34,10 +34,10 @@ use headwater_metadata::{Digest, Effective, NodeId, Stream, View};
 use headwater_node_stream::{has_to_be_placed, may_revive, stands_in};
 use headwater_policy::{Decision, Ownership};
 use http::{HeaderValue, Response, request};
-use policy::Route;
 use std::sync::Arc;
 use std::time::Duration;
 use step::{Attempts, Facts, Retry, Step};
+use validate::Route;
 
 /// Requests wait this long after an owner has become unreachable. If it is still the owner then, the fault may be
 /// this node's, and clients may reach it.
@@ -144,7 +144,7 @@ impl Router<'_> {
         // A new fork is created by the owner of its source.
         let subject = stream.or_else(|| view.stream_by_name(&self.request.fork.as_ref()?.source));
         let effective = subject.map_or(Effective::Unregistered, |stream| view.effective(stream));
-        let ownership = policy::ownership(effective);
+        let ownership = validate::ownership(effective);
         let route = self.input.route(view, operation, ownership)?;
         if let Some(fork) = &self.request.fork {
             self.input.admit_fork(view, &fork.source)?;
@@ -158,9 +158,9 @@ impl Router<'_> {
             operation,
             decision: if stands_in { Decision::Here } else { route.action.decision() },
             exists: stream.is_some(),
-            has_owner: policy::owner(ownership).is_some(),
+            has_owner: validate::owner(ownership).is_some(),
             needs_placement: has_to_be_placed(view, effective, here)
-                && stream.is_some_and(|stream| policy::needs_owner(operation, stream)),
+                && stream.is_some_and(|stream| validate::needs_owner(operation, stream)),
             view_is_behind: view.index() < self.shared.watermarks.heard(),
         };
         Ok((route, facts))

@@ -1,16 +1,16 @@
 //! Sends a request to another node, by redirect where that is safe and by forwarding otherwise.
 
-use super::policy::Route;
+use super::validate::Route;
 use super::{Router, Setback, forward, redirect};
 use crate::body::Body;
-use crate::clients::{self, FOLLOW_REDIRECTS};
 use crate::counters::Gauge;
 use crate::error::{OWNER_UNREACHABLE, Problem, RETRY_AFTER};
 use crate::etag;
 use crate::observation::Handling;
+use crate::request::spelling;
+use crate::request::user_agent::{self, FOLLOW_REDIRECTS};
 use crate::request::{Sender, is_event_source};
 use crate::settings::Routing;
-use crate::spelling;
 use crate::upload::Upload;
 use headwater_env::{add, boxed, count};
 use headwater_metadata::version::{V15, V16, V19, V20};
@@ -92,7 +92,7 @@ impl Router<'_> {
         let unsafe_to_follow = may_lose_body(operation, &head.headers, self.upload)
             || self.upload.is_entry
             || is_event_source(head)
-            || clients::cannot_follow_redirects(&head.headers, !self.upload.is_empty())
+            || user_agent::cannot_follow_redirects(&head.headers, !self.upload.is_empty())
             || head.headers.get(FOLLOW_REDIRECTS).is_some_and(|value| value == "0")
             || self.may_lose_access(&view)
             // The client would take the owner's 204 for a duplicate that it did not send.

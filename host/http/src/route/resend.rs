@@ -2,9 +2,9 @@
 //! See `docs/design/requests.md`.
 
 use crate::body::Body;
-use crate::clients;
 use crate::error::Problem;
 use crate::request::Sender;
+use crate::request::user_agent;
 use crate::response;
 use crate::shared::Shared;
 use crate::upload::Upload;
@@ -156,7 +156,7 @@ impl Resends {
 fn is_reused_epoch(request: &HeaderMap, response: &HeaderMap) -> bool {
     let sent = headers::producer(request).ok().flatten().map(|producer| producer.seq);
     let stored = response.get(names::PRODUCER_SEQ).and_then(|seq| seq.to_str().ok()?.parse::<u64>().ok());
-    clients::is_rust_client(request) && stored > sent
+    user_agent::is_rust_client(request) && stored > sent
 }
 
 #[cfg(test)]

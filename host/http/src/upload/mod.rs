@@ -11,14 +11,14 @@ mod receive;
 pub use keep_alive::KeepAlive;
 
 use crate::access::Credential;
-use crate::admission::AdmittedReader;
-use crate::batch::order::Turn;
 use crate::body::{Body, BoxError};
+use crate::capacity::admission::AdmittedReader;
+use crate::capacity::memory::Pressure;
 use crate::capacity::{Charge, PEER_WINDOW, Reservation, Use};
 use crate::error::Problem;
-use crate::memory::Pressure;
-use crate::present::Present;
+use crate::handlers::batch::order::Turn;
 use crate::request::Sender;
+use crate::request::present::Present;
 use crate::shared::Shared;
 use bytes::Bytes;
 use forwarded::ForwardingMemory;

@@ -3,9 +3,9 @@
 use super::keep_alive::{self, KeepAlive};
 use super::{UploadError, charge};
 use crate::access::Credential;
+use crate::capacity::memory::Pressure;
+use crate::capacity::overload::Limit;
 use crate::capacity::{Reservation, Use, Watch};
-use crate::memory::Pressure;
-use crate::overload::Limit;
 use crate::shared::Shared;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;

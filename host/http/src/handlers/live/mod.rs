@@ -1,8 +1,11 @@
 //! Handlers of long-polls and SSE reads, on the stream's owner or on a node that relays the stream.
 
+mod cursor;
+mod sse;
+
+pub use cursor::{cursor, poll_again, reconnect, retry};
+
 use super::data;
-use super::follow::{EVENTS, Follower};
-use super::live;
 use super::stream::{Failure, Handler};
 use crate::access::{Credential, limit_wait};
 use crate::body::Body;
@@ -22,6 +25,7 @@ use headwater_node_protocol::query::{Live, Query};
 use headwater_node_protocol::sse::Encoding;
 use headwater_node_stream::{Read, ReadFrom, Selection, StreamError};
 use http::{HeaderValue, Response, header};
+use sse::{EVENTS, Follower};
 use std::time::Duration;
 
 /// Where a live request gets its data.
@@ -57,7 +61,7 @@ impl Handler<'_> {
     }
 
     fn cursor(&self, client: Option<u64>) -> u64 {
-        live::cursor(self.shared.env.now_ms(), client, self.shared.env.entropy.u64())
+        cursor(self.shared.env.now_ms(), client, self.shared.env.entropy.u64())
     }
 
     fn relay_failed(&self, error: ReadError, target: &Target) -> Failure {
@@ -188,7 +192,7 @@ impl Handler<'_> {
         let is_open = !read.eof;
         let reason = self.reason_of(&read, &origin, target)?;
         let mut response = match read.is_empty() {
-            true => live::nothing_new(&read, &target.lineage, cursor),
+            true => cursor::nothing_new(&read, &target.lineage, cursor),
             // The client polls again from the next offset, so a cached tail cannot hide appends.
             false => self.cacheable(read, from, false, &target.lineage),
         };
@@ -225,7 +229,7 @@ impl Handler<'_> {
         let reason = self.reason_of(&read, &origin, target)?;
         if resumed.is_some() && read.is_empty() && read.eof {
             // Only 204 stops it from reconnecting.
-            let mut response = live::nothing_new(&read, &target.lineage, cursor);
+            let mut response = cursor::nothing_new(&read, &target.lineage, cursor);
             data::add_close_reason(reason, &mut response);
             return Ok(response);
         }

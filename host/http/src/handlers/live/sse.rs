@@ -3,13 +3,13 @@
 //! While it waits for its client, a response keeps the rest of a read only if there is memory for that. Otherwise it
 //! keeps just its position, and reads again.
 
+use super::cursor;
 use crate::access::limit_wait;
 use crate::body::{Body, BoxError};
 use crate::capacity::{EventQueue, Origin, Parked, SMALL_PIECE, SMALLEST_PIECE};
 use crate::counters::Gauge;
 use crate::error::RETRY_AFTER;
 use crate::fanout::{MAX_PIECE, Next, ReadError, Reader};
-use crate::handlers::live;
 use crate::shared::Shared;
 use crate::target::Target;
 use crate::upload::Upload;
@@ -78,7 +78,7 @@ impl Follower {
         // Jitter spreads the reconnects.
         let env = &shared.env;
         let life = shared.settings.sse_life;
-        let early = live::within(life / 6, env.entropy.u64());
+        let early = cursor::within(life / 6, env.entropy.u64());
         let expired = env.clock.sleep(limit_wait(upload.credential.as_ref(), env, life - early));
         let interrupted = shared.interruption(upload.reader.as_deref());
         let ended = async move {
@@ -323,13 +323,13 @@ impl Follower {
 impl Shared {
     /// The SSE `retry` field that starts a response.
     pub fn retry(&self) -> String {
-        live::retry(self.counters.live_readers.load(Relaxed), self.env.entropy.u64())
+        cursor::retry(self.counters.live_readers.load(Relaxed), self.env.entropy.u64())
     }
 
     /// Staggers disconnects so that readers do not all reconnect at once.
     pub async fn sent_away(&self) {
         count(&self.counters.sent_away);
-        let stay = live::spread(self.counters.live_readers.load(Relaxed), self.env.entropy.u64());
+        let stay = cursor::spread(self.counters.live_readers.load(Relaxed), self.env.entropy.u64());
         let mut stop = self.stop.subscribe();
         tokio::select! {
             biased;

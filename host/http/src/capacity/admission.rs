@@ -3,13 +3,13 @@
 //! A connection's purpose is unknown until its first request, so the listener accepts connections beyond the point
 //! at which the node is *crowded*. Those cannot start a live read, and are closed after a read.
 
+use super::memory::{LOW_MEMORY, Pressure};
+use super::overload::{ClientConnection, Limit, Overload};
+use super::shares::Place;
 use crate::access::Credential;
 use crate::error::{Problem, RETRY_AFTER};
-use crate::memory::{LOW_MEMORY, Pressure};
-use crate::overload::{ClientConnection, Limit, Overload};
 use crate::route::PolicyInput;
 use crate::shared::Shared;
-use crate::shares::Place;
 use futures_util::future::OptionFuture;
 use headwater_node_stream::quota::ReaderSlot;
 use http::Version;

@@ -1,7 +1,10 @@
 //! Parses the parts of a request that do not depend on the stream. Pure.
 
+pub mod present;
+pub mod spelling;
+pub mod user_agent;
+
 use crate::error::Problem;
-use crate::present::Present;
 use headwater_metadata::{CloseAfter, CloseOptions};
 use headwater_node_protocol::headers::{self, Fork, names};
 use headwater_node_protocol::history::{self, History};
@@ -11,6 +14,7 @@ use headwater_node_protocol::query::{self, Live, Query};
 use headwater_node_protocol::{closing, fields, name};
 use headwater_policy::Operation;
 use http::{Method, Uri, header, request};
+use present::Present;
 
 /// Who sent a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,10 +1,13 @@
 //! What the client listener serves for the process, whether or not that has a running node.
 
+pub mod probe;
+pub mod public_admin;
+
 use crate::body::Body;
-use crate::probe::{Probe, ProbeCheck, StartedFlag};
-use crate::public_admin::PublicAdmin;
 use headwater_node_protocol::public_admin::is_admin_path;
 use http::{Method, Response, request};
+use probe::{Probe, ProbeCheck, StartedFlag};
+use public_admin::PublicAdmin;
 
 /// The state behind the routes that work while a node starts, stands by or is at its connection limit. Cheap to clone.
 #[derive(Clone, Default)]

@@ -1,29 +1,35 @@
 //! The entry point of every request.
 
+mod detach;
+mod member;
+pub mod peer_handler;
+
 use crate::access::{self, Credential, Gate};
-use crate::batch::Channels;
 use crate::body::Body;
+use crate::capacity::memory::Pressure;
+use crate::capacity::overload::{Admission, ClientConnection, Overload};
 use crate::capacity::{Capacity, CapacityCounterSnapshot, RequestCharge};
+use crate::channel::Channels;
 use crate::compression::Compression;
+use crate::cors;
 use crate::counters::CounterSnapshot;
-use crate::detach::DetachOnDrop;
 use crate::error::{Problem, RETRY_AFTER};
-use crate::handlers::{appends, live, reserved, subscriptions};
-use crate::json_splitter::JsonSplitter;
-use crate::memory::Pressure;
+use crate::handlers::json_splitter::JsonSplitter;
+use crate::handlers::{batch, live, reserved, subscriptions};
 use crate::observation::{Observation, RequestKind, RequestLatency, RequestStats, Traffic};
-use crate::overload::{Admission, ClientConnection, Overload};
-use crate::present::Present;
-use crate::probe::{Probe, ProbeCheck};
 use crate::process::ProcessRoutes;
-use crate::request::{Sender, check_target, is_event_source, loggable_target, parse_head};
+use crate::process::probe::{Probe, ProbeCheck};
+use crate::request::present::Present;
+use crate::request::{
+    Sender, check_target, is_event_source, loggable_target, parse_head, spelling, user_agent,
+};
 use crate::response;
 use crate::route::{PolicyInput, Resends, Router};
 use crate::settings::Settings;
 use crate::shared::{Padded, Shared};
 use crate::upload::{Source, Upload};
-use crate::{clients, cors, spelling};
 use arc_swap::ArcSwapOption;
+use detach::DetachOnDrop;
 use futures_util::future::Either;
 use headwater_env::{Env, boxed, count, limit_disk_reads};
 use headwater_metadata::version::V20;
@@ -213,7 +219,7 @@ impl Frontend {
     /// Handles a client request.
     pub fn handle(&self, request: Request<Incoming>) -> impl Future<Output = Response<Body>> + Send + use<> {
         let charge = self.shared.admit_request(&request, self.connection.as_ref());
-        let is_batch = appends::is_batch_path(request.uri().path());
+        let is_batch = batch::is_batch_path(request.uri().path());
         let respond = || self.clone().respond(Sender::Client, request.map(Source::Wire), charge);
         if is_batch {
             // hyper drops the request when its client hangs up, even if the whole body has arrived.
@@ -334,7 +340,7 @@ impl Frontend {
 
     /// A batch looks up no stream itself, and each of its entries is limited separately.
     fn may_read_disk(&self, path: &str) -> bool {
-        !self.shared.log.view().is_open_name(path) && !appends::is_batch_path(path)
+        !self.shared.log.view().is_open_name(path) && !batch::is_batch_path(path)
     }
 
     /// Closes the connection of a reader if it takes the room of a writer. Returns whether it does.
@@ -358,7 +364,7 @@ impl Frontend {
             return live::reconnect(self.shared.retry());
         }
         // The Rust client reads the problem's code, and its released versions expect the ordinary statuses.
-        if clients::is_producer(&head.headers) && !clients::is_rust_client(&head.headers) {
+        if user_agent::is_producer(&head.headers) && !user_agent::is_rust_client(&head.headers) {
             problem.adapt_to_producer(head.headers.get(names::PRODUCER_SEQ));
         }
         if sender == Sender::Client {
@@ -411,8 +417,8 @@ impl Frontend {
             let sent = subscriptions::path::split(head.uri.path());
             let parts = sent.filter(|(root, _)| canonical_name(root) == canonical.0).unwrap_or(canonical);
             observation.set_kind(RequestKind::Reserved);
-            if let (root, appends::PATH) = parts {
-                return boxed(|| appends::handle(self, sender, head, root, id, upload)).await;
+            if let (root, batch::PATH) = parts {
+                return boxed(|| batch::handle(self, sender, head, root, id, upload)).await;
             }
             return boxed(|| reserved::handle(&self.shared, input, parts, id, upload)).await;
         }

@@ -1,7 +1,7 @@
 //! Receives what other nodes send to the frontend: client requests, batches of appends, relayed reads and wake events.
 
 use crate::access::WakeEvent;
-use crate::batch;
+use crate::channel;
 use crate::fanout::upstream;
 use crate::frontend::{Frontend, starting};
 use crate::request::Sender;
@@ -35,7 +35,7 @@ impl Frontend {
     pub fn serve_forward(&self, request: Request<Incoming>) -> BoxFuture<'_, Response<ForwardBody>> {
         // Messages of version 16 are served at any version, because the sender may have learned it first.
         match request.method().as_str() {
-            batch::METHOD => Box::pin(async { batch::serve(self.clone(), request.into_body()) }),
+            channel::METHOD => Box::pin(async { channel::serve(self.clone(), request.into_body()) }),
             upstream::METHOD => Box::pin(upstream::serve(&self.shared, request.into_parts().0.headers)),
             _ => Box::pin(self.respond_to_peer(request)),
         }

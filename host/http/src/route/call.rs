@@ -1,7 +1,7 @@
 //! Calls the policy and turns its rejections into responses.
 
 use super::input::PolicyInput;
-use super::policy::{self, Route};
+use super::validate::{self, Route};
 use crate::error::{Problem, RETRY_AFTER};
 use headwater_env::{Backoff, count};
 use headwater_metadata::{Effective, View, canonical_name};
@@ -45,7 +45,7 @@ impl PolicyInput<'_> {
         ownership: Ownership,
     ) -> Result<Route, Problem> {
         let policies = &self.shared.policies;
-        let route = policy::route(self.shared.node, ownership, |memory, here| {
+        let route = validate::route(self.shared.node, ownership, |memory, here| {
             let request = RouteRequest { here, operation, ownership, memory, request: Some(self) };
             policies.route_request(request, |node| view.session_of(node).is_some())
         });
@@ -65,7 +65,7 @@ impl PolicyInput<'_> {
         PolicyInput { path: &canonical_name(source), ..*self }.admit(
             view,
             Operation::Read,
-            policy::ownership(effective),
+            validate::ownership(effective),
         )
     }
 

@@ -6,12 +6,8 @@
 //! - `frame`: the encoding of both
 //! - `sender`: the forwarding node
 //! - `receiver`: the owner
-//! - `member`: one append on the owner, and also one entry of a client's batch
 
 pub mod frame;
-mod member;
-pub mod memory;
-pub mod order;
 mod receiver;
 mod sender;
 

@@ -1,8 +1,8 @@
 //! The limits at which a node refuses clients, and its record of recent refusals.
 
+use super::memory::LOW_MEMORY;
+use super::shares::Shares;
 use crate::conn::metered::SocketState;
-use crate::memory::LOW_MEMORY;
-use crate::shares::Shares;
 use headwater_env::Env;
 use parking_lot::Mutex;
 use std::net::IpAddr;

@@ -2,9 +2,10 @@
 //!
 //! Each entry passes through the frontend like the single request that it stands for, so no check exists twice.
 
+mod memory;
+pub mod order;
+
 use crate::access::{Credential, Gate};
-use crate::batch::memory::{Plan, Sizes};
-use crate::batch::order::{self, Link, Turn};
 use crate::body::Body;
 use crate::capacity::{ALLOWANCE, Abort, Reservation, ResponseMemory, hold_until_written};
 use crate::error::Problem;
@@ -22,6 +23,8 @@ use headwater_node_protocol::name::BadName;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header, request};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
+use memory::{Plan, Sizes};
+use order::{Link, Turn};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
