@@ -21,6 +21,7 @@ mod cors;
 mod counters;
 mod error;
 mod etag;
+mod exchange;
 mod fanout;
 mod frontend;
 #[cfg(any(test, feature = "fuzz"))]

@@ -11,11 +11,11 @@ pub use response::{pace_uncompressed, protect};
 
 use crate::body::Body;
 use crate::error::Problem;
+use crate::exchange::Exchange;
 use crate::handlers::subscriptions::path::{Action, Resource};
 use crate::handlers::{action, live};
 use crate::request::Sender;
 use crate::shared::Shared;
-use crate::upload::Upload;
 use headwater_env::{BoxFuture, Env};
 use headwater_metadata::canonical_name;
 use headwater_node_auth::{Authenticator, Denial, Grant, Permission, signature};
@@ -40,21 +40,24 @@ pub struct Gate<'a> {
 impl Gate<'_> {
     /// Authorizes a request for the stream with this canonical name. Sets its credential as soon as the
     /// request counts against one, so that a forbidden request pays for its body too.
-    pub async fn stream(&self, name: &str, upload: &mut Upload) -> Result<(), Denial> {
+    pub async fn stream(&self, name: &str, exchange: &mut Exchange) -> Result<(), Denial> {
         let is_read = matches!(self.head.method, Method::GET | Method::HEAD);
         if (is_read && self.auth.is_public(name)) || self.head.extensions.get::<WakeEvent>().is_some() {
             return Ok(());
         }
+
         let is_signed = is_read && !self.head.headers.contains_key(header::AUTHORIZATION);
         let grant = match self.head.uri.query().filter(|_| is_signed).and_then(signature::find) {
             Some(signature) => self.auth.verify_url(name, signature).await?,
             None => self.bearer().await?,
         };
+
         let requested = &self.head.headers;
-        let only_closes = upload.is_empty() && self.head.method == Method::POST && headers::closes(requested);
+        let only_closes =
+            exchange.upload.is_empty() && self.head.method == Method::POST && headers::closes(requested);
         self.admit(&grant, only_closes)?;
 
-        let grant = &upload.credential.insert(Credential::new(grant, self.sender == Sender::Client)).grant;
+        let grant = &exchange.credential.insert(Credential::new(grant, self.sender == Sender::Client)).grant;
         match self.head.method {
             Method::POST => grant.require_appending(name)?,
             Method::PUT => grant.require(Permission::Create, name)?,
@@ -84,8 +87,10 @@ impl Gate<'_> {
         {
             return Ok(None);
         }
+
         let grant = self.bearer().await?;
         self.admit(&grant, rest == action::RENEW)?;
+
         // A subscription can follow anything below its root, and shares its id with others of that root.
         if resource.is_some() {
             grant.require(Permission::Subscribe, &canonical_name(root))?;
@@ -100,10 +105,12 @@ impl Gate<'_> {
         if let Some(grant) = value.as_bytes().strip_prefix(b"Bearer ").and_then(|it| self.auth.cached(it)) {
             return Ok(grant);
         }
+
         let text = fields::bearer(&self.head.headers).ok_or(Denial::Missing)?;
         if let Some(grant) = self.auth.cached(text.as_bytes()) {
             return Ok(grant);
         }
+
         if self.head.method == Method::POST {
             self.auth.record_unverified_write();
         }
@@ -137,6 +144,7 @@ pub async fn until(
         denial = ended => denial,
         result = read => return result,
     };
+
     // The owner is slow, or its clock is behind. Clients treat a 401 as fatal, so make them retry.
     match (denial, query.live, query.offset) {
         (Denial::Expired, Live::Sse, _) => Ok(live::reconnect(shared.retry())),

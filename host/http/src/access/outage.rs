@@ -48,6 +48,7 @@ fn tell_other_nodes(shared: &Arc<Shared>) {
     if view.version() < V20 {
         return;
     }
+
     for node in view.sessions().map(|live| live.session.node).filter(|node| *node != shared.node) {
         let shared = shared.clone();
         tokio::spawn(async move {

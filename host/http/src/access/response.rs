@@ -27,6 +27,7 @@ pub fn protect(
     if response.status() != StatusCode::OK {
         return;
     }
+
     let is_events = response.headers().get(header::CONTENT_TYPE) == Some(&EVENT_STREAM);
     let body = std::mem::replace(response.body_mut(), Body::Empty);
     *response.body_mut() = protect_body(auth, clock, credential, body, is_events);
@@ -99,10 +100,12 @@ impl http_body::Body for ProtectedBody {
             // Anything else is aborted, so that the client does not take a part for the whole.
             return Poll::Ready((!this.is_between_events).then(|| Err(denial.into())));
         }
+
         if let Some(pause) = &mut this.pause {
             ready!(pause.as_mut().poll(context));
             this.pause = None;
         }
+
         let frame = ready!(Pin::new(&mut this.inner).poll_frame(context));
         if let Some(data) = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()) {
             this.is_between_events = this.is_events && completes_events(data);

@@ -46,7 +46,8 @@ impl Shares {
 
     /// Adds a reader. One that `is_multiplexed` shares its connection with other requests.
     pub fn add(self: &Arc<Self>, holder: Option<Holder>, is_multiplexed: bool) -> Place {
-        let (mut table, displaced) = (self.0.lock(), CancellationToken::new());
+        let mut table = self.0.lock();
+        let displaced = CancellationToken::new();
         table.last_number += 1;
         let key = Key { is_multiplexed, number: table.last_number };
         table.change(holder, |readers| readers.insert(key, displaced.clone()));

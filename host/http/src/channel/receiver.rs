@@ -45,6 +45,7 @@ async fn run(
     let mut finished = Vec::new();
     let mut in_flight = None;
     let mut has_ended = false;
+
     loop {
         while running.len() < MAX_IN_FLIGHT
             && let Some(frame) = frames.pop()?
@@ -52,6 +53,7 @@ async fn run(
             in_flight.get_or_insert_with(|| frontend.shared.forwarded.token());
             running.push(respond(frontend, frame.id, frame.request()));
         }
+
         let has_room = running.len() < MAX_IN_FLIGHT && finished.len() < MAX_QUEUED;
         // Responses leave when no append can make progress, so those that finish together travel together.
         tokio::select! {

@@ -50,6 +50,7 @@ impl Compression {
     ) -> Response<Body> {
         let (mut head, body) = response.into_parts();
         head.headers.append(header::VARY, HeaderValue::from_static("accept-encoding"));
+
         let length =
             head.headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
         let is_eligible =
@@ -57,6 +58,7 @@ impl Compression {
         let Some(coding) = Coding::preferred(&request.headers).filter(|_| is_eligible) else {
             return Response::from_parts(head, body);
         };
+
         let etag = head.headers.get(header::ETAG).map(|identity| coding.etag(identity));
         let cached = request.headers.get_all(header::IF_NONE_MATCH);
         let body = if etag.as_ref().is_some_and(|etag| cached.iter().any(|tags| etag::matches(tags, etag))) {
@@ -69,6 +71,7 @@ impl Compression {
         } else {
             return Response::from_parts(head, body);
         };
+
         head.headers.remove(header::CONTENT_LENGTH);
         if let Some(etag) = etag {
             head.headers.insert(header::ETAG, etag);

@@ -40,6 +40,7 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executo
         let Executor { env, stuck } = self.clone();
         let (abort, registration) = AbortHandle::new_pair();
         let task = Task { waiting_since: Cell::new(None), is_blocked: Cell::new(false), abort };
+
         // Dropping the response resets its stream.
         tokio::spawn(TASK.scope(task, async move {
             let mut response = pin!(Abortable::new(response, registration));
@@ -48,6 +49,7 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executo
                 if env.timeout(left, response.as_mut()).await.is_some() {
                     return;
                 }
+
                 let now = env.clock.monotonic();
                 let waiting_since = TASK.with(|task| task.waiting_since.get());
                 left = waiting_since.map_or(stuck, |since| (since + stuck).saturating_sub(now));

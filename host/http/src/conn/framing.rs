@@ -184,6 +184,7 @@ impl Framing {
             if self.at == At::Lost {
                 return invalidated;
             }
+
             if self.at == At::Line {
                 next += self.pass_name(&bytes[next..]);
             }
@@ -191,6 +192,7 @@ impl Framing {
                 let Some(length) = memchr::memchr(b'\n', &bytes[next..]) else { break };
                 next += length;
             }
+
             if self.step(bytes[next], next) {
                 bytes[next] = INVALID_BYTE;
                 invalidated = true;
@@ -256,7 +258,8 @@ impl Framing {
             }
             (At::EncodingName(seen), lower) if lower == TRANSFER_ENCODING[seen] => {
                 if lower == b':' {
-                    (self.at, self.head.chunked) = (At::Ignored, true);
+                    self.at = At::Ignored;
+                    self.head.chunked = true;
                     return self.head.length.is_some();
                 }
                 At::EncodingName(seen + 1)

@@ -14,6 +14,7 @@ use crate::error::Problem;
 use crate::fanout::deliverable;
 use crate::frontend::Frontend;
 use crate::process::ProcessRoutes;
+use crate::shared::Shared;
 use headwater_env::{BoxFuture, Connection, Env, Listener, count};
 use headwater_node_protocol::headers::mark_https;
 use headwater_node_protocol::limits::{self, CLIENT_TIMEOUT, MAX_HEAD};
@@ -22,6 +23,7 @@ use hyper::body::Incoming;
 use hyper_util::rt::TokioTimer;
 use hyper_util::server::conn::auto::Builder;
 use std::convert::Infallible;
+use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -51,9 +53,11 @@ async fn accept(listener: Arc<dyn Listener>, frontend: Frontend) {
         builder(&shared.env, Timeouts::of(shared.settings.client_timeout), shared.settings.max_live);
     builder.http2().initial_connection_window_size(shared.settings.memory.http2_window());
     let builder = Arc::new(builder);
+
     let rejecting = Arc::new(rejecting_builder(&shared.env));
     let places = Arc::new(Semaphore::new(shared.settings.max_connections.min(Semaphore::MAX_PERMITS)));
-    let outside = Arc::new(Semaphore::new(MAX_REJECTING));
+    let rejecting_places = Arc::new(Semaphore::new(MAX_REJECTING));
+
     let open = TaskTracker::new();
     let mut stop = shared.stop.subscribe();
     loop {
@@ -65,15 +69,13 @@ async fn accept(listener: Arc<dyn Listener>, frontend: Frontend) {
         let (connection, remote) = match accepted {
             Ok((connection, remote)) => (connection, remote.ip()),
             Err(error) => {
-                let times = shared.counters.accept_errors.fetch_add(1, Relaxed) + 1;
-                if times.is_power_of_two() {
-                    tracing::warn!(%error, times, "failed to accept connection");
-                }
+                report_accept_error(&shared, &error);
                 shared.env.clock.sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
         count(&shared.counters.accepted);
+
         let has_memory = shared.has_memory_for_connection();
         match places.clone().try_acquire_owned().ok().filter(|_| has_memory) {
             Some(place) => {
@@ -87,45 +89,24 @@ async fn accept(listener: Arc<dyn Listener>, frontend: Frontend) {
                 let place = tokio::select! {
                     biased;
                     _ = stop.wait_for(|stop| *stop) => break,
-                    Ok(place) = outside.clone().acquire_owned() => place,
+                    Ok(place) = rejecting_places.clone().acquire_owned() => place,
                 };
                 let unavailable = Unavailable::at_limit(shared.clone(), limit.detail());
                 open.spawn(reject(connection, rejecting.clone(), unavailable, shared.stop.subscribe(), place))
             }
         };
     }
+
     drop(listener);
     open.close();
     shared.env.timeout(SHUTDOWN_TIMEOUT, open.wait()).await;
 }
 
-fn builder(env: &Env, timeouts: Timeouts, max_live: u64) -> Builder<Executor> {
-    let max_streams = u32::try_from(max_live).unwrap_or(u32::MAX).saturating_add(limits::HTTP2_SPARE_STREAMS);
-    let mut builder = Builder::new(Executor::new(env, timeouts));
-    // `connection.rs` enforces the header timeout.
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(None).max_buf_size(MAX_HEAD);
-    builder
-        .http2()
-        .timer(TokioTimer::new())
-        .max_header_list_size(MAX_HEAD as u32)
-        .max_concurrent_streams(max_streams)
-        .max_pending_accept_reset_streams(limits::HTTP2_PENDING_RESETS)
-        .initial_stream_window_size(limits::HTTP2_STREAM_WINDOW)
-        .initial_connection_window_size(limits::HTTP2_CONNECTION_WINDOW)
-        .max_send_buf_size(64 << 10)
-        .keep_alive_interval(limits::HTTP2_KEEP_ALIVE)
-        .keep_alive_timeout(limits::HTTP2_KEEP_ALIVE);
-    builder
-}
-
-/// For connections that no share of memory covers.
-fn rejecting_builder(env: &Env) -> Builder<Executor> {
-    let mut builder = builder(env, Timeouts::of(CLIENT_TIMEOUT), 0);
-    builder
-        .http2()
-        .max_concurrent_streams(MAX_REJECTING_STREAMS)
-        .initial_connection_window_size(limits::HTTP2_STREAM_WINDOW);
-    builder
+fn report_accept_error(shared: &Shared, error: &io::Error) {
+    let times = shared.counters.accept_errors.fetch_add(1, Relaxed) + 1;
+    if times.is_power_of_two() {
+        tracing::warn!(%error, times, "failed to accept connection");
+    }
 }
 
 async fn serve(
@@ -142,18 +123,8 @@ async fn serve(
     let open = Gauge::new(&counters, |c| &c.connections);
     client.is_reserved.store(frontend.shared.crowded(&client).is_some(), Relaxed);
     let timeouts = Timeouts::of(settings.client_timeout);
-    let connection: Box<dyn Connection> = match settings.memory.connections {
-        Some(share) => Box::new(ReadLimit { inner: connection, share, counters: counters.clone() }),
-        None => connection,
-    };
-    let guarded = Guarded::new(connection, {
-        let counters = counters.clone();
-        move || count(&counters.ambiguous_heads)
-    });
-    let connection: Box<dyn Connection> = match settings.memory.connections {
-        Some(_) => Box::new(Metered::new(guarded, frontend.shared.clone(), client.clone())),
-        None => Box::new(guarded),
-    };
+    let connection = guard(connection, &frontend.shared, &client);
+
     let https = frontend.shared.settings.https;
     let requests = |mut request: Request<Incoming>| {
         if https {
@@ -163,6 +134,7 @@ async fn serve(
     };
     let handlers = Handlers { requests, refusals: Problem::unreadable };
     let env = &frontend.shared.env;
+
     let mut stopping = frontend.shared.stop.subscribe();
     let stop = async {
         tokio::select! {
@@ -171,6 +143,7 @@ async fn serve(
             () = client.close.notified() => {}
         }
     };
+
     let held = (open, place, client.clone());
     match connection::serve_until(connection, &builder, env, timeouts, stop, held, handlers).await {
         Ended::Closed => {}
@@ -178,6 +151,23 @@ async fn serve(
         Ended::Quiet => count(&counters.quiet_connections),
         Ended::Stuck => count(&counters.stuck_connections),
     }
+}
+
+/// Adds the framing guard and, with a memory limit, bounds and counts what the connection buffers.
+fn guard(
+    connection: Box<dyn Connection>,
+    shared: &Arc<Shared>,
+    client: &Arc<ClientConnection>,
+) -> Box<dyn Connection> {
+    let counters = shared.counters.clone();
+    let rejected = move || count(&counters.ambiguous_heads);
+    let Some(share) = shared.settings.memory.connections else {
+        return Box::new(Guarded::new(connection, rejected));
+    };
+
+    let limited = ReadLimit { inner: connection, share, counters: shared.counters.clone() };
+    let guarded = Guarded::new(Box::new(limited), rejected);
+    Box::new(Metered::new(guarded, shared.clone(), client.clone()))
 }
 
 /// Responds 503 on a connection and closes it.
@@ -207,10 +197,11 @@ pub fn listen_without_node(
 async fn reject_all(listener: Arc<dyn Listener>, unavailable: Unavailable) -> Infallible {
     let env = &unavailable.env;
     let builder = Arc::new(rejecting_builder(env));
-    let outside = Arc::new(Semaphore::new(MAX_REJECTING));
+    let rejecting_places = Arc::new(Semaphore::new(MAX_REJECTING));
     let stop = Arc::new(watch::Sender::new(false));
+
     loop {
-        let place = outside.clone().acquire_owned().await;
+        let place = rejecting_places.clone().acquire_owned().await;
         let Ok((connection, _)) = listener.accept().await else {
             env.clock.sleep(ACCEPT_RETRY_DELAY).await;
             continue;
@@ -218,6 +209,35 @@ async fn reject_all(listener: Arc<dyn Listener>, unavailable: Unavailable) -> In
         let held = (place, stop.clone());
         tokio::spawn(reject(connection, builder.clone(), unavailable.clone(), stop.subscribe(), held));
     }
+}
+
+fn builder(env: &Env, timeouts: Timeouts, max_live: u64) -> Builder<Executor> {
+    let max_streams = u32::try_from(max_live).unwrap_or(u32::MAX).saturating_add(limits::HTTP2_SPARE_STREAMS);
+    let mut builder = Builder::new(Executor::new(env, timeouts));
+    // `connection.rs` enforces the header timeout.
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(None).max_buf_size(MAX_HEAD);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .max_header_list_size(MAX_HEAD as u32)
+        .max_concurrent_streams(max_streams)
+        .max_pending_accept_reset_streams(limits::HTTP2_PENDING_RESETS)
+        .initial_stream_window_size(limits::HTTP2_STREAM_WINDOW)
+        .initial_connection_window_size(limits::HTTP2_CONNECTION_WINDOW)
+        .max_send_buf_size(64 << 10)
+        .keep_alive_interval(limits::HTTP2_KEEP_ALIVE)
+        .keep_alive_timeout(limits::HTTP2_KEEP_ALIVE);
+    builder
+}
+
+/// For connections that no share of memory covers.
+fn rejecting_builder(env: &Env) -> Builder<Executor> {
+    let mut builder = builder(env, Timeouts::of(CLIENT_TIMEOUT), 0);
+    builder
+        .http2()
+        .max_concurrent_streams(MAX_REJECTING_STREAMS)
+        .initial_connection_window_size(limits::HTTP2_STREAM_WINDOW);
+    builder
 }
 
 #[cfg(test)]

@@ -1,5 +1,8 @@
 //! Connections: accepting, timeouts and HTTP framing.
+//!
+//! Start at `listener`, which accepts a connection and passes it to `connection`.
 
+mod activity;
 pub mod connection;
 pub mod executor;
 pub mod framing;
@@ -8,4 +11,5 @@ pub mod listener;
 pub mod metered;
 mod read_limit;
 pub mod rejection;
+mod socket;
 mod unavailable;

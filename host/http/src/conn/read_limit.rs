@@ -33,6 +33,7 @@ impl<C: AsyncRead + Unpin> AsyncRead for ReadLimit<C> {
         if buffer.remaining() as u64 <= limit {
             return Pin::new(&mut self.inner).poll_read(context, buffer);
         }
+
         let mut part = ReadBuf::new(buffer.initialize_unfilled_to(limit as usize));
         ready!(Pin::new(&mut self.inner).poll_read(context, &mut part))?;
         let length = part.filled().len();

@@ -1,7 +1,7 @@
 //! Rewrites hyper's own HTTP/1 error responses.
 //!
 //! hyper rejects malformed or oversized headers with a bare status, which lacks a problem body and CORS
-//! headers. `connection.rs` recognises these responses because no request is in flight. HTTP/2 errors stay
+//! headers. `socket.rs` recognises these responses because no request is in flight. HTTP/2 errors stay
 //! bare.
 
 use crate::error::Problem;
@@ -23,6 +23,7 @@ pub fn in_words(bare: &[u8], refuse: fn(StatusCode) -> Response<Bytes>) -> Optio
     let (first, lines) = head.split_once("\r\n")?;
     let status =
         first.strip_prefix("HTTP/1.1 ")?.get(..3)?.parse().ok().filter(StatusCode::is_client_error)?;
+
     let response = refuse(status);
     let mut whole = format!("{first}\r\ncontent-length: {}\r\n", response.body().len()).into_bytes();
     // Keep hyper's `Connection` and `Date` headers.

@@ -202,6 +202,7 @@ pub async fn run(source: &Source, window: &watch::Sender<Window>) {
     let share = shared.settings.memory.connections.and_then(|share| usize::try_from(share / 4).ok());
     let limit = share.unwrap_or(MAX_WINDOWS).min(MAX_WINDOWS);
     let mut memory = Reservation { total: &shared.audiences.window_bytes, limit, bytes: 0 };
+
     let mut from = ReadFrom::Now;
     let mut wait = Duration::ZERO;
     loop {
@@ -212,12 +213,14 @@ pub async fn run(source: &Source, window: &watch::Sender<Window>) {
                 return;
             }
         };
+
         let pieces: Option<Vec<Bytes>> = match Some(body).filter(|_| extent.len() <= MAX_PIECE as u64) {
             Some(body) => source.resumable(extent, body).try_collect().await.ok(),
             None => None,
         };
         // Copied, so that a few bytes do not keep a receive buffer or a large record alive.
         let bytes = pieces.map(|pieces| Bytes::from(pieces.concat()));
+
         let update = |window: &mut Window| {
             window.push(extent, bytes, shared.env.clock.monotonic());
             if !memory.resize(window.memory()) {
@@ -225,10 +228,12 @@ pub async fn run(source: &Source, window: &watch::Sender<Window>) {
             }
         };
         deliver(|| window.send_modify(update));
+
         if extent.eof {
             return std::future::pending().await;
         }
-        (from, wait) = (ReadFrom::At(extent.next), KEEPALIVE_INTERVAL);
+        from = ReadFrom::At(extent.next);
+        wait = KEEPALIVE_INTERVAL;
     }
 }
 

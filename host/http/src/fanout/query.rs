@@ -103,11 +103,13 @@ impl Query {
         let Some(streams) = shared.streams.load_full() else {
             return Err(ReadError::unavailable("the stream's owner has no session"));
         };
+
         let read = match self.from {
             ReadFrom::At(position) => streams.follow(self.stream, position, self.limit, self.wait).await,
             from => streams.read_live(self.stream, from, self.limit).await,
         };
         let read = read.map_err(|error| ReadError::of(error, shared));
+
         let must_archive = match &read {
             Ok(_) => shared.is_ahead_of_archive(Some(self.stream), self.from == ReadFrom::Start),
             Err(error @ (ReadError::Moved(_) | ReadError::Unavailable(_))) => return Err(error.clone()),
@@ -119,6 +121,7 @@ impl Query {
             archived
                 .map_err(|error| ReadError::unavailable(hide_store_error(&error, shared.is_store_full())))?;
         }
+
         if stream.is_some_and(|(offsets, _)| offsets != self.offsets) {
             return Err(ReadError::Declined);
         }
@@ -126,6 +129,7 @@ impl Query {
         if (1..MAX_PIECE as u64).contains(&self.limit) && read.len() > self.limit {
             read = truncate(read, self.limit);
         }
+
         let close_reason = if read.eof {
             streams
                 .ending(self.stream)

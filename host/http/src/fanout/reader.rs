@@ -244,6 +244,7 @@ impl Reader {
             self.feed = self.audience.feed();
         }
         let feed = self.feed.as_mut()?;
+
         let mut has_waited = false;
         let (extent, bytes) = loop {
             {
@@ -255,6 +256,7 @@ impl Reader {
                 if has_waited && let Some(failure @ ReadError::Unavailable(_)) = &window.failure {
                     return Some(Err(failure.clone()));
                 }
+
                 let is_quiet = has_waited && window.is_idle;
                 let has_news =
                     |last: Extent| last.next > position || (last.next == position && (last.eof || is_quiet));
@@ -262,12 +264,14 @@ impl Reader {
                     break window.read(position, limit.min(MAX_PIECE as u64))?;
                 }
             }
+
             if feed.changed().await.is_err() {
                 self.feed = None;
                 return None;
             }
             has_waited = true;
         };
+
         Some(Ok(Next::Read(self.buffered(extent, bytes))))
     }
 

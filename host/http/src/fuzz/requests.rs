@@ -51,6 +51,7 @@ async fn serve(request: Request<Incoming>) -> Result<Response<Body>, Infallible>
     for credential in [query, fields::bearer(&head.headers).unwrap_or_default()] {
         headwater_node_auth::signature::fuzz(credential);
     }
+
     if let Some((root, rest)) = path::split(head.uri.path()) {
         assert!(root.starts_with('/') && root.ends_with('/') && head.uri.path().ends_with(rest));
         if let Ok(body) = body.collect().await {
@@ -62,6 +63,7 @@ async fn serve(request: Request<Incoming>) -> Result<Response<Body>, Infallible>
         response::finish(&mut response, HeaderValue::from_static("1"));
         return Ok(response);
     }
+
     let read = || -> Result<Response<Body>, Problem> {
         check_target(&head)?;
         parse_head(&head, Present::of(&head.headers))?;
@@ -74,6 +76,7 @@ async fn serve(request: Request<Incoming>) -> Result<Response<Body>, Infallible>
         headers::expected_offset(requested)?;
         etag::required_tail(requested, &Default::default());
         headers::last_event_id(requested)?;
+
         let mut response = response::empty(StatusCode::OK);
         response.headers_mut().insert(http::header::CONTENT_TYPE, data::content_type(kind));
         let etag = HeaderValue::from_static("\"1:0:5\"");
@@ -86,6 +89,7 @@ async fn serve(request: Request<Incoming>) -> Result<Response<Body>, Infallible>
         }
         Ok(response)
     };
+
     let mut response = match read() {
         Ok(response) => match body.collect().await {
             Ok(_) => response,

@@ -7,12 +7,12 @@ use super::stream::{Failure, Handler};
 use crate::body::Body;
 use crate::error::Problem;
 use crate::etag;
+use crate::exchange::Exchange;
 use crate::request::Sender;
 use crate::response;
 use crate::route::{PolicyInput, Resends, forward};
 use crate::shared::Shared;
 use crate::target::Target;
-use crate::upload::Upload;
 use headwater_metadata::version::{V15, V20};
 use headwater_metadata::{Position, canonical_name, has_dot_segment};
 use headwater_node_auth::Permission;
@@ -39,19 +39,22 @@ enum Action {
 pub async fn handle(
     shared: &Arc<Shared>,
     input: PolicyInput<'_>,
-    (root, path): (&str, &str),
+    root: &str,
+    path: &str,
     id: &HeaderValue,
-    upload: &mut Upload,
+    exchange: &mut Exchange,
 ) -> Result<Response<Body>, Problem> {
     let head = input.head;
-    let deadline = upload.deadline();
+    let deadline = exchange.deadline();
     let name = root.strip_suffix('/').unwrap_or(root);
     let canonical = canonical_name(name);
-    match &upload.credential {
+
+    match &exchange.credential {
         Some(credential) if path == TRIM => credential.grant.require(Permission::Trim, &canonical)?,
         Some(credential) => credential.grant.require_appending(&canonical)?,
         None => {}
     }
+
     if head.method != Method::POST {
         return Err(Problem::only_method(&Method::POST));
     }
@@ -63,24 +66,26 @@ pub async fn handle(
         ));
     }
     name::check(name)?;
+
     let action = if path == TRIM {
         let before = parse_query(head.uri.query().unwrap_or_default())?;
         // A trim destroys data.
         input.admit_as(Operation::Delete, &canonical, deadline).await?;
         Action::Trim { before }
     } else {
-        if !upload.is_empty() && !upload.read().await?.is_empty() {
+        if !exchange.upload.is_empty() && !exchange.read_body().await?.is_empty() {
             return Err(Problem::bad("invalid-body", "a renewal stores nothing: send it without a body"));
         }
         input.admit_as(Operation::Append, &canonical, deadline).await?;
         shared.require_version(V20, "`/__ds/renew`", deadline).await?;
         Action::Renew
     };
+
     let mut resends = Resends::new(true);
     loop {
         let seen = shared.log.view().index();
-        let mut outcome = attempt(shared, input, name, action, id, upload).await;
-        if !resends.should_resend(shared, input.sender, upload, &mut outcome) {
+        let mut outcome = attempt(shared, input, name, action, id, exchange).await;
+        if !resends.should_resend(shared, input.sender, exchange, &mut outcome) {
             return outcome;
         }
         shared.wait_for_view(seen).await;
@@ -94,10 +99,11 @@ async fn attempt(
     name: &str,
     action: Action,
     id: &HeaderValue,
-    upload: &mut Upload,
+    exchange: &mut Exchange,
 ) -> Result<Response<Body>, Problem> {
     let head = input.head;
-    let deadline = upload.deadline();
+    let deadline = exchange.deadline();
+
     let result = match perform(shared, head, name, action, deadline).await {
         // The stream is open, which has waited for the archive.
         Ok(response) if action == Action::Renew => return Ok(response),
@@ -109,12 +115,13 @@ async fn attempt(
                 shared.require_release(owner, V20, "`If-Match` on a trim")?;
             }
             let client = input.client().filter(|_| shared.log.view().version() >= V15);
-            return forward(shared, owner, head, upload, id, client, None).await;
+            return forward(shared, owner, head, exchange, id, client, None).await;
         }
         Err(Failure::Moved(_)) => {
             return Err(Problem::no_owner("the stream moved or changed during the request"));
         }
     };
+
     let archived = shared.with_deadline(deadline, shared.log.archive_observable()).await?;
     archived.map_err(|error| Problem::store_failed(&error))?;
     result
@@ -129,16 +136,19 @@ async fn perform(
 ) -> Result<Response<Body>, Failure> {
     let no_session = || Problem::no_owner("this node is not serving: it has no session");
     let streams = shared.streams.load_full().ok_or_else(no_session)?;
+
     // Like an append, the renewal of an open stream needs no quorum.
     if action != Action::Renew || !shared.log.view().is_open_name(name) {
         shared.with_quorum(deadline, shared.read_barrier(deadline)).await??;
     }
     let target = Target::find(&shared.log.view(), name).ok_or_else(Problem::not_found)?;
     let handler = Handler { shared, streams: &streams, head, deadline };
+
     if etag::requires_tail(&head.headers) {
         let info = handler.step(&target, deadline, streams.look(target.id)).await?;
         handler.check_if_match(&target, info.map_err(|error| handler.failed(error, Some(&target)))?.tail)?;
     }
+
     let mut response = response::empty(StatusCode::NO_CONTENT);
     match action {
         Action::Trim { before } => {

@@ -3,8 +3,8 @@
 use super::subscriptions::json_response;
 use crate::body::Body;
 use crate::error::Problem;
+use crate::exchange::Exchange;
 use crate::shared::Shared;
-use crate::upload::Upload;
 use headwater_metadata::storage::Order;
 use headwater_metadata::{CloseReason, Stream, View, canonical_name, canonical_prefix};
 use headwater_node_auth::{Denial, Grant, Permission};
@@ -66,9 +66,9 @@ pub async fn list(
     grant: Option<&Grant>,
     root: &str,
     query: Query,
-    upload: &mut Upload,
+    exchange: &mut Exchange,
 ) -> Result<Response<Body>, Problem> {
-    let deadline = upload.deadline();
+    let deadline = exchange.deadline();
     let prefix = canonical_prefix(query.prefix.as_deref().unwrap_or(root));
     let scope = grant.map(Grant::scope);
     if scope.is_some_and(|scope| !scope.allows_all(Permission::List, &prefix)) {
@@ -81,12 +81,12 @@ pub async fn list(
             let view = shared.log.view();
             let page = Page::find(&view, &query, &prefix, grant);
             let bytes = page.size();
-            if shared.try_reserve_response(&mut upload.response_memory, bytes) {
+            if shared.try_reserve_response(&mut exchange.response_memory, bytes) {
                 break page.response(&view);
             }
             bytes
         };
-        upload.response_memory = shared.reserve_response(bytes, deadline).await?;
+        exchange.response_memory = shared.reserve_response(bytes, deadline).await?;
     };
 
     let archived = shared.with_deadline(deadline, shared.log.archive_observable()).await?;

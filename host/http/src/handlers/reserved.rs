@@ -5,10 +5,10 @@ use crate::access::{Credential, Gate};
 use crate::body::Body;
 use crate::capacity::Origin;
 use crate::error::Problem;
+use crate::exchange::Exchange;
 use crate::request::Sender;
 use crate::route::PolicyInput;
 use crate::shared::Shared;
-use crate::upload::Upload;
 use headwater_node_protocol::limits::MAX_NAME;
 use headwater_node_protocol::name::BadName;
 use headwater_node_protocol::public_admin::is_admin_path;
@@ -22,12 +22,14 @@ const ROUTES: [&str; 6] =
 pub async fn handle(
     shared: &Arc<Shared>,
     input: PolicyInput<'_>,
-    (root, rest): (&str, &str),
+    root: &str,
+    rest: &str,
     id: &HeaderValue,
-    upload: &mut Upload,
+    exchange: &mut Exchange,
 ) -> Result<Response<Body>, Problem> {
     let head = input.head;
     let sender = input.sender;
+
     // The root is a prefix of every name that a subscription follows.
     if root.len() > MAX_NAME {
         return Err(BadName::TooLong.into());
@@ -39,17 +41,20 @@ pub async fn handle(
         return Err(Problem::new(StatusCode::NOT_FOUND, "admin-disabled", detail));
     }
     check_spelling(rest)?;
+
     let grant = match &shared.auth {
         Some(auth) => Gate { auth, sender, head }.reserved(root, rest).await?,
         None => None,
     };
-    upload.credential = grant.clone().map(|grant| Credential::new(grant, sender == Sender::Client));
+    exchange.credential = grant.clone().map(|grant| Credential::new(grant, sender == Sender::Client));
+
     if matches!(rest, action::TRIM | action::RENEW) {
-        let mut result = action::handle(shared, input, (root, rest), id, upload).await;
+        let mut result = action::handle(shared, input, root, rest, id, exchange).await;
         shared.report_outage(&mut result);
         return result;
     }
-    input.admit_reserved(upload.deadline()).await?;
+
+    input.admit_reserved(exchange.deadline()).await?;
     let disabled = |detail: &'static str| Problem::new(StatusCode::NOT_FOUND, "auth-disabled", detail);
     let require =
         |method: Method| if head.method == method { Ok(()) } else { Err(Problem::only_method(&method)) };
@@ -61,27 +66,27 @@ pub async fn handle(
         listing::PATH => {
             require(Method::GET)?;
             let query = listing::Query::parse(head.uri.query().unwrap_or_default())?;
-            listing::list(shared, grant.as_deref(), root, query, upload).await
+            listing::list(shared, grant.as_deref(), root, query, exchange).await
         }
         usage::PATH => {
             require(Method::GET)?;
             let query = head.uri.query().unwrap_or_default();
-            usage::report(shared, grant.as_deref(), root, query, upload.deadline()).await
+            usage::report(shared, grant.as_deref(), root, query, exchange.deadline()).await
         }
         signed_url::PATH => {
             let Some((auth, grant)) = shared.auth.as_ref().zip(grant) else {
                 return Err(disabled("signed URLs need a node that runs with `--auth required`"));
             };
             require(Method::POST)?;
-            let body = upload.read().await?;
-            shared.with_quorum(upload.deadline(), signed_url::sign(auth, &grant, head, &body)).await?
+            let body = exchange.read_body().await?;
+            shared.with_quorum(exchange.deadline(), signed_url::sign(auth, &grant, head, &body)).await?
         }
-        _ => subscriptions::Reserved { shared, head, root }.handle(rest, upload).await,
+        _ => subscriptions::Reserved { shared, head, root }.handle(rest, exchange).await,
     };
 
     // A change has already taken effect, so only a read can be refused.
     let bytes = result.as_ref().map_or(0, |response| Origin::Local.memory_of(response));
-    if !shared.try_reserve_response(&mut upload.response_memory, bytes) && head.method == Method::GET {
+    if !shared.try_reserve_response(&mut exchange.response_memory, bytes) && head.method == Method::GET {
         return Err(shared.refuse_response());
     }
     result

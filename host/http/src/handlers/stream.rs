@@ -8,11 +8,12 @@ use crate::body::Body;
 use crate::compression;
 use crate::error::Problem;
 use crate::etag;
+use crate::exchange::Exchange;
 use crate::request::spelling;
 use crate::response;
 use crate::shared::Shared;
 use crate::target::Target;
-use crate::upload::{KeepAlive, Upload};
+use crate::upload::KeepAlive;
 use futures_util::future::Either;
 use headwater_metadata::decision::Cause;
 use headwater_metadata::{CloseOptions, CloseReason, Digest, NodeId, Position, Retention, StreamId};
@@ -30,6 +31,17 @@ use headwater_node_stream::{
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header, request};
 use std::sync::Arc;
 use std::time::Duration;
+
+type HandlerResult = Result<Response<Body>, Failure>;
+
+/// One request at the node that serves it.
+pub struct Handler<'a> {
+    pub shared: &'a Arc<Shared>,
+    pub streams: &'a Streams,
+    pub head: &'a request::Parts,
+    /// Monotonic deadline, before any extension for reading the body.
+    pub deadline: Duration,
+}
 
 /// Why a request was not served here.
 #[derive(Debug)]
@@ -56,47 +68,311 @@ impl<P: Into<Problem>> From<P> for Failure {
     }
 }
 
-/// Why an append or a create failed.
-enum WriteError {
-    Stream(StreamError),
-    Quota(QuotaExceeded),
-}
+/// The operations.
+impl Handler<'_> {
+    /// POST.
+    pub async fn append(
+        &self,
+        exchange: &mut Exchange,
+        target: &Target,
+        reason: Option<CloseReason>,
+    ) -> HandlerResult {
+        let requested = &self.head.headers;
+        let present = exchange.present;
+        let producer = if present.producer { headers::producer(requested)? } else { None };
+        let seq = if present.condition { headers::seq(requested)?.map(str::to_owned) } else { None };
+        let expected = if present.condition { headers::expected_offset(requested)? } else { None };
+        let eof = present.closing && headers::closes(requested);
 
-impl WriteError {
-    fn flatten<T>(result: Result<Result<T, QuotaExceeded>, StreamError>) -> Result<T, WriteError> {
-        result.map_err(WriteError::Stream)?.map_err(WriteError::Quota)
+        let body = exchange.read_append(KeepAlive { head: self.head, client: None }).await?;
+        // A close without a body ignores the content type.
+        let content_type = if body.is_empty() { None } else { appended_type(requested, target)? };
+        let body = match content_type {
+            Some(kind) if is_json(&target.content_type) && is_json(kind) => {
+                self.shared.json.split(body, EmptyArray::Rejected).await
+            }
+            _ => Ok(body),
+        };
+
+        // Resolve after reading the body, since data loss may have changed the offsets meanwhile. A foreign
+        // offset is an ordinary mismatch: duplicates and closed streams are reported first.
+        let expected = expected.map(|token| token.position(&self.lineage(target)).unwrap_or(NOWHERE));
+        let has_if_match = present.condition && requested.contains_key(header::IF_MATCH);
+        let required = has_if_match.then(|| etag::required_tail(requested, &self.lineage(target))).flatten();
+        let expected = match (expected, required) {
+            (Some(expected), Some(required)) if expected != required => Some(NOWHERE),
+            _ => expected.or(required),
+        };
+
+        // Producers get 200 for new data and 204 for a close without data.
+        let sends_data = producer.is_some() && !body.as_ref().is_ok_and(bytes::Bytes::is_empty);
+        let content_type = content_type.map(str::to_owned);
+        let append = Append { content_type, body, eof, producer, seq, expected };
+        let enforcement = match self.head.extensions.get::<WakeEvent>() {
+            Some(_) => Enforcement::Exempt,
+            None => Enforcement::Enforced,
+        };
+
+        let turn = exchange.turn.as_deref();
+        let placed = || {
+            if let Some(turn) = turn {
+                turn.placed(self.streams.session());
+            }
+        };
+        let appended = self.streams.append_with(target.id, append, enforcement, reason, &placed);
+        let appended = self.step(target, exchange.deadline(), appended).await;
+        let appended =
+            appended.map_err(|_| Problem::outcome_unknown("append timed out; it may still be stored"))?;
+
+        let appended = WriteError::flatten(appended);
+        if let Some(required) = required
+            && let Some(tail) = tail_to_match(&appended)
+            && tail != required
+        {
+            return Err(Problem::not_matched(&self.lineage(target), tail).into());
+        }
+        let appended = appended.map_err(|e| self.write_failed(e, Some(target)))?;
+
+        let respond = if has_if_match { data::appended_with_tag } else { data::appended };
+        // The first close wins.
+        let reason = if appended.duplicate { self.close_reason(target.id, appended.eof)? } else { reason };
+        let mut response = respond(appended, &self.lineage(target), sends_data);
+        data::add_close_reason(reason, &mut response);
+        Ok(response)
+    }
+
+    /// PUT.
+    pub async fn create(
+        &self,
+        exchange: &mut Exchange,
+        known: Option<&Target>,
+        fork: Option<&Fork>,
+        closing: CloseOptions,
+    ) -> HandlerResult {
+        let requested = &self.head.headers;
+        let source = fork.and_then(|fork| Target::find(&self.shared.log.view(), &fork.source));
+        let given = headers::content_type(requested)?;
+        let content_type: Arc<str> = match (given, &source) {
+            (None, Some(source)) => source.content_type.clone(),
+            (given, _) => given.unwrap_or(headers::DEFAULT_CONTENT_TYPE).into(),
+        };
+        let expiry = headers::expiry(requested)?;
+        let retention = headers::retention(requested)?;
+        let eof = headers::closes(requested);
+
+        let mut body = exchange.read_body().await?;
+        if is_json(&content_type) && !body.is_empty() {
+            let split = self.shared.json.split(body, EmptyArray::Allowed).await;
+            body = split.map_err(|e| Problem::stream(&e.into(), &Lineage::default(), &self.head.method))?;
+        }
+
+        let name: Arc<str> = self.head.uri.path().into();
+        let fork = match fork {
+            None => None,
+            Some(fork) => Some(ForkFrom {
+                source: fork.source.clone(),
+                id: source.as_ref().map(|source| source.id),
+                at: self.fork_point(fork, source.as_ref(), known.is_some()).await?,
+                past: fork.sub_offset,
+                inherits_content_type: given.is_none(),
+            }),
+        };
+        let create = Create { name, content_type, expiry, eof, body, fork, retention };
+        let options = CreateOptions { closing, must_exist: requested.contains_key(header::IF_MATCH) };
+        let created =
+            self.shared.with_quorum(exchange.deadline(), self.streams.create_with(create, options)).await?;
+        if options.must_exist && matches!(created, Err(StreamError::NotFound)) {
+            return Err(Problem::nothing_to_match().into());
+        }
+
+        // Offsets in the error of a fork refer to its source.
+        let created =
+            WriteError::flatten(created).map_err(|e| self.write_failed(e, source.as_ref().or(known)))?;
+        self.respond_to_create(created, closing)
+    }
+
+    /// Where a fork leaves its source.
+    async fn fork_point(
+        &self,
+        fork: &Fork,
+        source: Option<&Target>,
+        exists: bool,
+    ) -> Result<ReadFrom, Failure> {
+        let at = match (fork.offset, source) {
+            (Offset::Now, _) => ReadFrom::Now,
+            // The fork exists, so an invalid offset is reported as a conflict with it.
+            (Offset::Token(token), Some(source)) if exists => {
+                ReadFrom::At(token.position(&source.lineage).unwrap_or(NOWHERE))
+            }
+            (Offset::Token(token), Some(source)) => ReadFrom::At(self.position(token, source).await?),
+            // The missing source is reported instead of the offset.
+            (Offset::Start | Offset::Token(_), _) => ReadFrom::Start,
+        };
+        Ok(at)
+    }
+
+    fn respond_to_create(&self, created: Created, closing: CloseOptions) -> HandlerResult {
+        let (status, reason, info) = match created {
+            Created::New(info) => (StatusCode::CREATED, closing.reason, info),
+            Created::Existing(info) => (StatusCode::OK, self.close_reason(info.id, info.eof)?, info),
+        };
+
+        let now = Target::find(&self.shared.log.view(), self.head.uri.path());
+        let lineage = now.filter(|t| t.id == info.id).map_or(info.id.into(), |target| target.lineage);
+        if etag::required_tail(&self.head.headers, &lineage).is_some_and(|required| required != info.tail) {
+            return Err(Problem::not_matched(&lineage, info.tail).into());
+        }
+
+        let mut response = response::empty(status);
+        self.describe(&info, &lineage, reason, &mut response);
+        if status == StatusCode::CREATED
+            && let Some(location) = self.own_url()
+        {
+            response.headers_mut().insert(header::LOCATION, location);
+        }
+        Ok(response)
+    }
+
+    /// The URL that the client used, for 201.
+    fn own_url(&self) -> Option<HeaderValue> {
+        let address = match headers::origin(self.head) {
+            Some(address) => address,
+            None => self.shared.log.view().node(self.shared.node)?.live.as_ref()?.info.address.clone(),
+        };
+        let name = spelling::effective_name(&self.shared.log.view(), self.head.uri.path()).ok()?;
+        // At version 14, escaping a control character would name another stream.
+        HeaderValue::try_from(format!("{address}{name}")).ok().filter(|_| !name.contains(char::is_control))
+    }
+
+    /// GET.
+    pub async fn read(
+        &self,
+        exchange: &mut Exchange,
+        query: Query,
+        history: Option<&History>,
+        target: &Target,
+    ) -> HandlerResult {
+        match query.live {
+            Live::No => {
+                let from = self.begin(query.offset, target).await?;
+                self.catch_up(from, history, target, exchange.credential.as_mut()).await
+            }
+            Live::LongPoll | Live::Sse => self.tail(exchange, query, history, target, None).await,
+        }
+    }
+
+    async fn catch_up(
+        &self,
+        from: ReadFrom,
+        history: Option<&History>,
+        target: &Target,
+        credential: Option<&mut Credential>,
+    ) -> HandlerResult {
+        let requested = query::max_bytes(self.head.uri.query())
+            .map_err(|error| Problem::new(StatusCode::BAD_REQUEST, "query", error))?;
+        let limit = requested.unwrap_or(u64::MAX).min(self.shared.settings.max_catch_up);
+
+        let (read, before) = match history {
+            Some(history) => {
+                let selection = self.select(from, history, target).await?;
+                (self.read_history(selection, limit, target, credential.as_deref()).await?, selection.before)
+            }
+            None => {
+                let read = self.streams.read(target.id, from, limit);
+                (self.read_of(self.step(target, self.deadline, read).await?, target)?, None)
+            }
+        };
+
+        let start = read.start;
+        let is_compressible = compression::is_compressible(&read.content_type);
+        // Appends cannot change a page, and the offset of its end ties it to this stream.
+        let (anchor, may_grow) = before.map_or((from, read.up_to_date), |end| (ReadFrom::At(end), false));
+        let reason = self.close_reason(target.id, read.eof)?;
+        let mut response = self.cacheable(read, anchor, may_grow, &target.lineage);
+        data::add_close_reason(reason, &mut response);
+        if history.is_some() {
+            self.report_start(start, target, &mut response);
+        }
+
+        let input = |body| pace_uncompressed(self.shared, credential, body);
+        Ok(if is_compressible {
+            self.shared.compression.negotiate(self.head, response, input)
+        } else {
+            response
+        })
+    }
+
+    /// Builds a 200 or 304 with cache headers. `may_grow`: repeating the request must return later appends.
+    pub(super) fn cacheable(
+        &self,
+        read: Read,
+        from: ReadFrom,
+        may_grow: bool,
+        lineage: &Lineage,
+    ) -> Response<Body> {
+        if from == ReadFrom::Now {
+            let mut response = data::data(read, lineage);
+            response.headers_mut().insert(header::CACHE_CONTROL, response::NO_STORE);
+            return response;
+        }
+
+        let etag = etag::of(&read, lineage);
+        let cached = self.head.headers.get_all(header::IF_NONE_MATCH);
+        let unchanged = cached.iter().any(|requested| etag::matches(requested, &etag));
+        let cache = data::cache_control(may_grow || data::is_reusable(from, lineage), self.lifetime(&read));
+
+        let mut response =
+            if unchanged { data::not_modified(&read, lineage) } else { data::data(read, lineage) };
+        response.headers_mut().insert(header::ETAG, etag);
+        response.headers_mut().insert(header::CACHE_CONTROL, cache);
+        response
+    }
+
+    /// Seconds until the stream expires.
+    fn lifetime(&self, read: &Read) -> Option<u64> {
+        read.expires_ms.map(|at| at.saturating_sub(self.shared.env.now_ms()) / 1000)
+    }
+
+    /// HEAD.
+    pub async fn inspect(&self, target: &Target) -> HandlerResult {
+        let info = self.step(target, self.deadline, self.streams.info(target.id)).await?;
+        let info = info.map_err(|e| self.failed(e, Some(target)))?;
+
+        let mut response = response::empty(StatusCode::OK);
+        self.describe(&info, &self.lineage(target), self.close_reason(info.id, info.eof)?, &mut response);
+        let Retention { age, bytes } = self.shared.log.view().retention(target.id);
+        for (name, limit) in [(names::RETAIN_AGE, age), (names::RETAIN_BYTES, bytes)] {
+            response.headers_mut().extend(limit.map(|limit| (name, limit.into())));
+        }
+        response.headers_mut().insert(header::CACHE_CONTROL, response::NO_STORE);
+        Ok(response)
+    }
+
+    /// DELETE.
+    pub async fn delete(&self, target: &Target) -> HandlerResult {
+        // Retrying the deletion of one stream must not delete another.
+        if self.head.uri.path() != &*target.name && self.shared.log.view().is_ambiguous(target.id) {
+            return Err(Problem::inexact_name().into());
+        }
+
+        let required = etag::required_tail(&self.head.headers, &self.lineage(target));
+        let deleted =
+            self.shared.with_quorum(self.deadline, self.streams.delete_if(target.id, required)).await?;
+        if let Err(StreamError::NotExpected { tail }) = deleted {
+            return Err(Problem::not_matched(&self.lineage(target), tail).into());
+        }
+        deleted.map_err(|e| self.failed(e, Some(target)))?;
+        Ok(response::empty(StatusCode::NO_CONTENT))
+    }
+
+    /// Has the stream placed; see [`Streams::place`].
+    pub async fn place(&self, target: &Target, cause: Cause) -> Result<Option<(NodeId, Digest)>, Failure> {
+        let placed = self.shared.with_quorum(self.deadline, self.streams.place_for(target.id, cause)).await?;
+        placed.map_err(|e| self.failed(e, Some(target)))
     }
 }
 
-/// The tail that `If-Match` must name, if the append was refused for its position or was a repeated close. Such a close
-/// skips the stream's check, but must not confirm an end that the client has not seen.
-fn tail_to_match(appended: &Result<Appended, WriteError>) -> Option<Position> {
-    match appended {
-        Err(WriteError::Stream(StreamError::NotExpected { tail })) => Some(*tail),
-        Ok(Appended { tail, duplicate: true, producer: None, .. }) => Some(*tail),
-        _ => None,
-    }
-}
-
-/// The content type of an append. That of its stream needs no validation.
-fn appended_type<'a>(requested: &'a HeaderMap, target: &Target) -> Result<Option<&'a str>, BadHeader> {
-    match headers::single(requested, &header::CONTENT_TYPE)? {
-        Some(given) if given == &*target.content_type => Ok(Some(given)),
-        _ => headers::content_type(requested),
-    }
-}
-
-type HandlerResult = Result<Response<Body>, Failure>;
-
-/// One request at the node that serves it.
-pub struct Handler<'a> {
-    pub shared: &'a Arc<Shared>,
-    pub streams: &'a Streams,
-    pub head: &'a request::Parts,
-    /// Monotonic deadline, before any extension for reading the body.
-    pub deadline: Duration,
-}
-
+/// The steps that the operations share.
 impl Handler<'_> {
     /// Runs a step under the deadline. Only an open stream can be served without a quorum.
     pub(super) fn step<'s, T: Send>(
@@ -125,6 +401,7 @@ impl Handler<'_> {
                 let (StreamError::Closed { .. }, Some(target)) = (error, target) else {
                     return problem.into();
                 };
+
                 match self.close_reason(target.id, true) {
                     Ok(Some(reason)) => {
                         problem.with(names::CLOSE_REASON, HeaderValue::from_static(reason.as_str())).into()
@@ -213,276 +490,39 @@ impl Handler<'_> {
             Ok(position) => return Ok(position),
             Err(bad) => bad,
         };
+
         let there = self.step(target, self.deadline, self.streams.look(target.id)).await?;
         there.map_err(|error| self.failed(error, Some(target)))?;
         Err(if self.is_stale(target) { Failure::Moved(self.shared.node) } else { bad.into() })
     }
+}
 
-    /// Has the stream placed; see [`Streams::place`].
-    pub async fn place(&self, target: &Target, cause: Cause) -> Result<Option<(NodeId, Digest)>, Failure> {
-        let placed = self.shared.with_quorum(self.deadline, self.streams.place_for(target.id, cause)).await?;
-        placed.map_err(|e| self.failed(e, Some(target)))
+/// Why an append or a create failed.
+enum WriteError {
+    Stream(StreamError),
+    Quota(QuotaExceeded),
+}
+
+impl WriteError {
+    fn flatten<T>(result: Result<Result<T, QuotaExceeded>, StreamError>) -> Result<T, WriteError> {
+        result.map_err(WriteError::Stream)?.map_err(WriteError::Quota)
     }
+}
 
-    /// PUT.
-    pub async fn create(
-        &self,
-        upload: &mut Upload,
-        known: Option<&Target>,
-        fork: Option<&Fork>,
-        closing: CloseOptions,
-    ) -> HandlerResult {
-        let requested = &self.head.headers;
-        let source = fork.and_then(|fork| Target::find(&self.shared.log.view(), &fork.source));
-        let given = headers::content_type(requested)?;
-        let content_type: Arc<str> = match (given, &source) {
-            (None, Some(source)) => source.content_type.clone(),
-            (given, _) => given.unwrap_or(headers::DEFAULT_CONTENT_TYPE).into(),
-        };
-        let expiry = headers::expiry(requested)?;
-        let retention = headers::retention(requested)?;
-        let eof = headers::closes(requested);
-        let mut body = upload.read().await?;
-        if is_json(&content_type) && !body.is_empty() {
-            let split = self.shared.json.split(body, EmptyArray::Allowed).await;
-            body = split.map_err(|e| Problem::stream(&e.into(), &Lineage::default(), &self.head.method))?;
-        }
-        let name: Arc<str> = self.head.uri.path().into();
-        let fork = match fork {
-            None => None,
-            Some(fork) => Some(ForkFrom {
-                source: fork.source.clone(),
-                id: source.as_ref().map(|source| source.id),
-                at: match (fork.offset, &source) {
-                    (Offset::Now, _) => ReadFrom::Now,
-                    // The fork exists, so an invalid offset is reported as a conflict with it.
-                    (Offset::Token(token), Some(source)) if known.is_some() => {
-                        ReadFrom::At(token.position(&source.lineage).unwrap_or(NOWHERE))
-                    }
-                    (Offset::Token(token), Some(source)) => ReadFrom::At(self.position(token, source).await?),
-                    // The missing source is reported instead of the offset.
-                    (Offset::Start | Offset::Token(_), _) => ReadFrom::Start,
-                },
-                past: fork.sub_offset,
-                inherits_content_type: given.is_none(),
-            }),
-        };
-        let create = Create { name, content_type, expiry, eof, body, fork, retention };
-        let options = CreateOptions { closing, must_exist: requested.contains_key(header::IF_MATCH) };
-        let created =
-            self.shared.with_quorum(upload.deadline(), self.streams.create_with(create, options)).await?;
-        if options.must_exist && matches!(created, Err(StreamError::NotFound)) {
-            return Err(Problem::nothing_to_match().into());
-        }
-        // Offsets in the error of a fork refer to its source.
-        let created =
-            WriteError::flatten(created).map_err(|e| self.write_failed(e, source.as_ref().or(known)))?;
-        let (status, reason, info) = match created {
-            Created::New(info) => (StatusCode::CREATED, closing.reason, info),
-            Created::Existing(info) => (StatusCode::OK, self.close_reason(info.id, info.eof)?, info),
-        };
-        let mut response = response::empty(status);
-        let now = Target::find(&self.shared.log.view(), self.head.uri.path());
-        let lineage = now.filter(|t| t.id == info.id).map_or(info.id.into(), |target| target.lineage);
-        if etag::required_tail(requested, &lineage).is_some_and(|required| required != info.tail) {
-            return Err(Problem::not_matched(&lineage, info.tail).into());
-        }
-        self.describe(&info, &lineage, reason, &mut response);
-        if status == StatusCode::CREATED
-            && let Some(location) = self.own_url()
-        {
-            response.headers_mut().insert(header::LOCATION, location);
-        }
-        Ok(response)
+/// The tail that `If-Match` must name, if the append was refused for its position or was a repeated close. Such a close
+/// skips the stream's check, but must not confirm an end that the client has not seen.
+fn tail_to_match(appended: &Result<Appended, WriteError>) -> Option<Position> {
+    match appended {
+        Err(WriteError::Stream(StreamError::NotExpected { tail })) => Some(*tail),
+        Ok(Appended { tail, duplicate: true, producer: None, .. }) => Some(*tail),
+        _ => None,
     }
+}
 
-    /// The URL that the client used, for 201.
-    fn own_url(&self) -> Option<HeaderValue> {
-        let address = match headers::origin(self.head) {
-            Some(address) => address,
-            None => self.shared.log.view().node(self.shared.node)?.live.as_ref()?.info.address.clone(),
-        };
-        let name = spelling::effective_name(&self.shared.log.view(), self.head.uri.path()).ok()?;
-        // At version 14, escaping a control character would name another stream.
-        HeaderValue::try_from(format!("{address}{name}")).ok().filter(|_| !name.contains(char::is_control))
-    }
-
-    /// POST.
-    pub async fn append(
-        &self,
-        upload: &mut Upload,
-        target: &Target,
-        reason: Option<CloseReason>,
-    ) -> HandlerResult {
-        let requested = &self.head.headers;
-        let present = upload.present;
-        let producer = if present.producer { headers::producer(requested)? } else { None };
-        let seq = if present.condition { headers::seq(requested)?.map(str::to_owned) } else { None };
-        let expected = if present.condition { headers::expected_offset(requested)? } else { None };
-        let eof = present.closing && headers::closes(requested);
-        let body = upload.read_append(KeepAlive { head: self.head, client: None }).await?;
-        // A close without a body ignores the content type.
-        let content_type = if body.is_empty() { None } else { appended_type(requested, target)? };
-        let body = match content_type {
-            Some(kind) if is_json(&target.content_type) && is_json(kind) => {
-                self.shared.json.split(body, EmptyArray::Rejected).await
-            }
-            _ => Ok(body),
-        };
-        // Resolve after reading the body, since data loss may have changed the offsets meanwhile. A foreign
-        // offset is an ordinary mismatch: duplicates and closed streams are reported first.
-        let expected = expected.map(|token| token.position(&self.lineage(target)).unwrap_or(NOWHERE));
-        let has_if_match = present.condition && requested.contains_key(header::IF_MATCH);
-        let required = has_if_match.then(|| etag::required_tail(requested, &self.lineage(target))).flatten();
-        let expected = match (expected, required) {
-            (Some(expected), Some(required)) if expected != required => Some(NOWHERE),
-            _ => expected.or(required),
-        };
-        // Producers get 200 for new data and 204 for a close without data.
-        let sends_data = producer.is_some() && !body.as_ref().is_ok_and(bytes::Bytes::is_empty);
-        let content_type = content_type.map(str::to_owned);
-        let append = Append { content_type, body, eof, producer, seq, expected };
-        let enforcement = match self.head.extensions.get::<WakeEvent>() {
-            Some(_) => Enforcement::Exempt,
-            None => Enforcement::Enforced,
-        };
-        let turn = upload.turn.as_deref();
-        let placed = || {
-            if let Some(turn) = turn {
-                turn.placed(self.streams.session());
-            }
-        };
-        let appended = self.streams.append_with(target.id, append, enforcement, reason, &placed);
-        let appended = self.step(target, upload.deadline(), appended).await;
-        let appended =
-            appended.map_err(|_| Problem::outcome_unknown("append timed out; it may still be stored"))?;
-        let appended = WriteError::flatten(appended);
-        if let Some(required) = required
-            && let Some(tail) = tail_to_match(&appended)
-            && tail != required
-        {
-            return Err(Problem::not_matched(&self.lineage(target), tail).into());
-        }
-        let appended = appended.map_err(|e| self.write_failed(e, Some(target)))?;
-        let respond = if has_if_match { data::appended_with_tag } else { data::appended };
-        // The first close wins.
-        let reason = if appended.duplicate { self.close_reason(target.id, appended.eof)? } else { reason };
-        let mut response = respond(appended, &self.lineage(target), sends_data);
-        data::add_close_reason(reason, &mut response);
-        Ok(response)
-    }
-
-    /// HEAD.
-    pub async fn inspect(&self, target: &Target) -> HandlerResult {
-        let info = self.step(target, self.deadline, self.streams.info(target.id)).await?;
-        let info = info.map_err(|e| self.failed(e, Some(target)))?;
-        let mut response = response::empty(StatusCode::OK);
-        self.describe(&info, &self.lineage(target), self.close_reason(info.id, info.eof)?, &mut response);
-        let Retention { age, bytes } = self.shared.log.view().retention(target.id);
-        for (name, limit) in [(names::RETAIN_AGE, age), (names::RETAIN_BYTES, bytes)] {
-            response.headers_mut().extend(limit.map(|limit| (name, limit.into())));
-        }
-        response.headers_mut().insert(header::CACHE_CONTROL, response::NO_STORE);
-        Ok(response)
-    }
-
-    /// DELETE.
-    pub async fn delete(&self, target: &Target) -> HandlerResult {
-        // Retrying the deletion of one stream must not delete another.
-        if self.head.uri.path() != &*target.name && self.shared.log.view().is_ambiguous(target.id) {
-            return Err(Problem::inexact_name().into());
-        }
-        let required = etag::required_tail(&self.head.headers, &self.lineage(target));
-        let deleted =
-            self.shared.with_quorum(self.deadline, self.streams.delete_if(target.id, required)).await?;
-        if let Err(StreamError::NotExpected { tail }) = deleted {
-            return Err(Problem::not_matched(&self.lineage(target), tail).into());
-        }
-        deleted.map_err(|e| self.failed(e, Some(target)))?;
-        Ok(response::empty(StatusCode::NO_CONTENT))
-    }
-
-    /// GET.
-    pub async fn read(
-        &self,
-        upload: &mut Upload,
-        query: Query,
-        history: Option<&History>,
-        target: &Target,
-    ) -> HandlerResult {
-        match query.live {
-            Live::No => {
-                let from = self.begin(query.offset, target).await?;
-                self.catch_up(from, history, target, upload.credential.as_mut()).await
-            }
-            Live::LongPoll | Live::Sse => self.tail(upload, query, history, target, None).await,
-        }
-    }
-
-    async fn catch_up(
-        &self,
-        from: ReadFrom,
-        history: Option<&History>,
-        target: &Target,
-        credential: Option<&mut Credential>,
-    ) -> HandlerResult {
-        let requested = query::max_bytes(self.head.uri.query())
-            .map_err(|error| Problem::new(StatusCode::BAD_REQUEST, "query", error))?;
-        let limit = requested.unwrap_or(u64::MAX).min(self.shared.settings.max_catch_up);
-        let (read, before) = match history {
-            Some(history) => {
-                let selection = self.select(from, history, target).await?;
-                (self.read_history(selection, limit, target, credential.as_deref()).await?, selection.before)
-            }
-            None => {
-                let read = self.streams.read(target.id, from, limit);
-                (self.read_of(self.step(target, self.deadline, read).await?, target)?, None)
-            }
-        };
-        let start = read.start;
-        let is_compressible = compression::is_compressible(&read.content_type);
-        // Appends cannot change a page, and the offset of its end ties it to this stream.
-        let (anchor, may_grow) = before.map_or((from, read.up_to_date), |end| (ReadFrom::At(end), false));
-        let reason = self.close_reason(target.id, read.eof)?;
-        let mut response = self.cacheable(read, anchor, may_grow, &target.lineage);
-        data::add_close_reason(reason, &mut response);
-        if history.is_some() {
-            self.report_start(start, target, &mut response);
-        }
-        let input = |body| pace_uncompressed(self.shared, credential, body);
-        Ok(if is_compressible {
-            self.shared.compression.negotiate(self.head, response, input)
-        } else {
-            response
-        })
-    }
-
-    /// Builds a 200 or 304 with cache headers. `may_grow`: repeating the request must return later appends.
-    pub(super) fn cacheable(
-        &self,
-        read: Read,
-        from: ReadFrom,
-        may_grow: bool,
-        lineage: &Lineage,
-    ) -> Response<Body> {
-        if from == ReadFrom::Now {
-            let mut response = data::data(read, lineage);
-            response.headers_mut().insert(header::CACHE_CONTROL, response::NO_STORE);
-            return response;
-        }
-        let etag = etag::of(&read, lineage);
-        let cached = self.head.headers.get_all(header::IF_NONE_MATCH);
-        let unchanged = cached.iter().any(|requested| etag::matches(requested, &etag));
-        let cache = data::cache_control(may_grow || data::is_reusable(from, lineage), self.lifetime(&read));
-        let mut response =
-            if unchanged { data::not_modified(&read, lineage) } else { data::data(read, lineage) };
-        response.headers_mut().insert(header::ETAG, etag);
-        response.headers_mut().insert(header::CACHE_CONTROL, cache);
-        response
-    }
-
-    /// Seconds until the stream expires.
-    fn lifetime(&self, read: &Read) -> Option<u64> {
-        read.expires_ms.map(|at| at.saturating_sub(self.shared.env.now_ms()) / 1000)
+/// The content type of an append. That of its stream needs no validation.
+fn appended_type<'a>(requested: &'a HeaderMap, target: &Target) -> Result<Option<&'a str>, BadHeader> {
+    match headers::single(requested, &header::CONTENT_TYPE)? {
+        Some(given) if given == &*target.content_type => Ok(Some(given)),
+        _ => headers::content_type(requested),
     }
 }

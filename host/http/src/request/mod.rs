@@ -56,21 +56,6 @@ impl StreamRequest {
     }
 }
 
-/// Checks the combined length of path and query.
-pub fn check_target(head: &request::Parts) -> Result<(), Problem> {
-    let target = head.uri.path_and_query().map_or("", |target| target.as_str());
-    if target.len() > MAX_TARGET { Err(Problem::target_too_long()) } else { Ok(()) }
-}
-
-/// The path and query without signatures, and without tokens that a client put there by mistake.
-pub fn loggable_target(uri: &Uri) -> String {
-    let Some(query) = uri.query() else { return uri.path().to_owned() };
-    let is_secret = |pair: &str| pair.contains("signature=") || pair.contains("token=");
-    let pairs: Vec<_> =
-        query.split('&').map(|pair| if is_secret(pair) { "REDACTED" } else { pair }).collect();
-    format!("{}?{}", uri.path(), pairs.join("&"))
-}
-
 /// Parses and validates a stream request.
 pub fn parse_head(head: &request::Parts, present: Present) -> Result<StreamRequest, Problem> {
     if present.expect
@@ -80,16 +65,19 @@ pub fn parse_head(head: &request::Parts, present: Present) -> Result<StreamReque
         return Err(Problem::expectation());
     }
     name::check(head.uri.path())?;
+
     let query = match head.method {
         Method::GET => query::parse(head.uri.query())?,
         _ => Query { offset: Offset::Start, live: Live::No, cursor: None },
     };
     let operation = operation(&head.method, query.live);
     let operation = operation.ok_or_else(|| Problem::method(&head.method))?;
+
     let has_body = matches!(operation, Operation::Create | Operation::Append);
     if has_body && present.content_encoding && headers::is_encoded(&head.headers) {
         return Err(Problem::encoded());
     }
+
     let fork = match operation {
         Operation::Create => headers::fork(&head.headers)?,
         _ => None,
@@ -101,6 +89,7 @@ pub fn parse_head(head: &request::Parts, present: Present) -> Result<StreamReque
         _ => Ok(CloseOptions::default()),
     };
     let closing = closing.map_err(|error| Problem::bad("header", error))?;
+
     Ok(StreamRequest { operation, query, history, fork, closing })
 }
 
@@ -123,6 +112,21 @@ fn operation(method: &Method, live: Live) -> Option<Operation> {
         Method::DELETE => Some(Operation::Delete),
         _ => None,
     }
+}
+
+/// Checks the combined length of path and query.
+pub fn check_target(head: &request::Parts) -> Result<(), Problem> {
+    let target = head.uri.path_and_query().map_or("", |target| target.as_str());
+    if target.len() > MAX_TARGET { Err(Problem::target_too_long()) } else { Ok(()) }
+}
+
+/// The path and query without signatures, and without tokens that a client put there by mistake.
+pub fn loggable_target(uri: &Uri) -> String {
+    let Some(query) = uri.query() else { return uri.path().to_owned() };
+    let is_secret = |pair: &str| pair.contains("signature=") || pair.contains("token=");
+    let pairs: Vec<_> =
+        query.split('&').map(|pair| if is_secret(pair) { "REDACTED" } else { pair }).collect();
+    format!("{}?{}", uri.path(), pairs.join("&"))
 }
 
 /// Whether the request is an SSE read.

@@ -20,7 +20,7 @@ impl Router<'_> {
             let archived = match self.request.operation {
                 // A long poll has outlived its deadline.
                 Operation::Tail => archived.await,
-                _ => self.shared.with_deadline(self.upload.deadline(), archived).await?,
+                _ => self.shared.with_deadline(self.exchange.deadline(), archived).await?,
             };
             archived.map_err(|error| Problem::store_failed(&error))?;
         }
@@ -47,6 +47,7 @@ impl Shared {
         let view = self.log.view();
         let stream = stream.and_then(|id| view.stream(id));
         let Some(stream) = stream.filter(|stream| !stream.deleted && !stream.damaged) else { return true };
+
         // Opening a stream waits for the archive.
         let is_open = || self.streams.load().as_ref().is_some_and(|streams| streams.is_open(stream.id));
         let is_archived = self.log.is_archived(stream.offsets) || is_open();

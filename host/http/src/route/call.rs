@@ -24,6 +24,7 @@ impl PolicyInput<'_> {
                 return Ok(view);
             }
             drop(view);
+
             let clock = &self.shared.env.clock;
             let now = clock.monotonic();
             deadline = deadline.min(now + LOAD_TIMEOUT);
@@ -49,10 +50,12 @@ impl PolicyInput<'_> {
             let request = RouteRequest { here, operation, ownership, memory, request: Some(self) };
             policies.route_request(request, |node| view.session_of(node).is_some())
         });
+
         if route.overruled {
             count(&self.shared.counters.overruled);
         }
         policies.routed_request(operation, ownership, &route.action, Some(self));
+
         match &route.action {
             Action::Reject(status, reason) => Err(Problem::rejected(*status, reason)),
             _ => Ok(route),

@@ -8,9 +8,10 @@ use super::forward_sse;
 use crate::body::Body;
 use crate::channel;
 use crate::error::Problem;
+use crate::exchange::Exchange;
 use crate::response;
 use crate::shared::Shared;
-use crate::upload::{KeepAlive, Upload};
+use crate::upload::KeepAlive;
 use headwater_env::boxed;
 use headwater_metadata::NodeId;
 use headwater_metadata::version::V16;
@@ -29,29 +30,32 @@ pub async fn forward(
     shared: &Arc<Shared>,
     node: NodeId,
     head: &request::Parts,
-    upload: &mut Upload,
+    exchange: &mut Exchange,
     request_id: &HeaderValue,
     client: Option<IpAddr>,
     span: Option<&RequestSpan>,
 ) -> Result<Response<Body>, Problem> {
-    if let Some(turn) = upload.turn.as_deref() {
+    if let Some(turn) = exchange.turn.as_deref() {
         boxed(|| turn.wait_for_earlier()).await;
     }
 
     let keep_alive = (head.method == Method::POST).then_some(KeepAlive { head, client });
-    let is_small = head.method == Method::POST && !upload.is_held_back() && upload.fits(channel::MAX_BODY);
+    let is_small = head.method == Method::POST
+        && !exchange.upload.is_held_back()
+        && exchange.body_fits(channel::MAX_BODY);
     let batched = is_small.then(|| shared.log.view()).filter(|view| view.version() >= V16);
     if let Some(owner) = batched.and_then(|view| view.session_of(node)) {
-        let body = upload.buffer(keep_alive).await?;
-        let added = Added::new(shared, head, upload, request_id, client, span);
+        let body = exchange.buffer_body(keep_alive).await?;
+        let added = Added::new(shared, head, exchange, request_id, client, span);
         let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
         let pending = shared.channels.send(owner, target, added.headers(head), &body);
         if let Some(pending) = pending {
             return Ok(pending.response().await?.map(Body::Full));
         }
     }
-    let added = Added::new(shared, head, upload, request_id, client, span);
-    boxed(move || send_alone(shared, node, head, upload, added, keep_alive)).await
+
+    let added = Added::new(shared, head, exchange, request_id, client, span);
+    boxed(move || send_alone(shared, node, head, exchange, added, keep_alive)).await
 }
 
 /// Forwards a request as an HTTP/2 request of its own.
@@ -59,14 +63,15 @@ async fn send_alone(
     shared: &Arc<Shared>,
     node: NodeId,
     head: &request::Parts,
-    upload: &mut Upload,
+    exchange: &mut Exchange,
     added: Added,
     keep_alive: Option<KeepAlive<'_>>,
 ) -> Result<Response<Body>, Problem> {
-    if !upload.is_empty() && upload.fits(MAX_KEPT_BODY) {
-        upload.buffer(keep_alive).await?;
+    if !exchange.upload.is_empty() && exchange.body_fits(MAX_KEPT_BODY) {
+        exchange.buffer_body(keep_alive).await?;
     }
-    let (body, is_delayed) = upload.forward()?;
+
+    let (body, is_delayed) = exchange.forward_body()?;
     let mut request = Request::new(body);
     *request.method_mut() = head.method.clone();
     // The path and query alone, also when the client sent a whole URL.
@@ -78,11 +83,12 @@ async fn send_alone(
         // Otherwise the owner would wait for the body before it sends a rejection.
         request.headers_mut().insert(header::EXPECT, HeaderValue::from_static("100-continue"));
     }
+
     let response = shared.peers.forward(node, request).await?;
     let kind = response.headers().get(header::CONTENT_TYPE);
     let events = crate::request::wants_events(head) && kind == Some(&response::EVENT_STREAM);
     let mut response = response.map(|body| match events {
-        true => forward_sse::events(body, shared.clone(), upload.reader.as_deref()),
+        true => forward_sse::events(body, shared.clone(), exchange.reader.as_deref()),
         false => Body::Stream(body),
     });
     *response.version_mut() = http::Version::HTTP_11;
@@ -99,18 +105,19 @@ impl Added {
     fn new(
         shared: &Shared,
         head: &request::Parts,
-        upload: &Upload,
+        exchange: &Exchange,
         request_id: &HeaderValue,
         client: Option<IpAddr>,
         span: Option<&RequestSpan>,
     ) -> Added {
-        let left = upload.deadline().saturating_sub(shared.env.clock.monotonic());
+        let left = exchange.deadline().saturating_sub(shared.env.clock.monotonic());
         let fixed = [
             (header::HOST, requested_host(head)),
             (names::REQUEST_ID, Some(request_id.clone())),
             (CLIENT, client.and_then(|client| HeaderValue::try_from(client.to_string()).ok())),
             (names::TIME_LEFT, Some(u64::try_from(left.as_millis()).unwrap_or(0).into())),
         ];
+
         let mut trace = HeaderMap::new();
         if let Some(span) = span {
             span.propagate(&mut trace);

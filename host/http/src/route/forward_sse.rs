@@ -31,6 +31,7 @@ pub fn events(body: ForwardBody, shared: Arc<Shared>, reader: Option<&AdmittedRe
         _waiting: Gauge::new(&shared.counters, |c| &c.live_readers),
         shared,
     };
+
     let frames = futures_util::stream::try_unfold(Box::new(forwarder), |mut forwarder| async move {
         let frame = forwarder.next().await?;
         Ok::<_, BoxError>(frame.map(|frame| (Frame::data(frame), forwarder)))
@@ -132,23 +133,29 @@ impl Pieces {
     /// Appends input and returns the bytes that are ready to send.
     fn take(&mut self, bytes: &[u8]) -> Bytes {
         self.held.extend_from_slice(bytes);
+
         let mut whole = 0;
         while let Some(end) = self.held[self.seen..].windows(2).position(|two| two == b"\n\n") {
             let end = self.seen + end + 2;
             // Only data is so large that it goes out in parts.
             if !std::mem::take(&mut self.headless) && !self.held[self.event..end].starts_with(DATA) {
-                (whole, self.parted) = (end, false);
+                whole = end;
+                self.parted = false;
             }
-            (self.event, self.seen) = (end, end);
+            self.event = end;
+            self.seen = end;
         }
+
         // The terminator may be split across frames.
         self.seen = self.seen.max(self.held.len().saturating_sub(1));
         if self.held.len() - whole > MAX_BUFFERED {
             // Keep the last byte, which may start a terminator.
             whole = self.held.len() - 1;
             self.headless |= self.event < whole;
-            (self.parted, self.event) = (true, self.event.max(whole));
+            self.parted = true;
+            self.event = self.event.max(whole);
         }
+
         self.event -= whole;
         self.seen -= whole;
         self.held.split_to(whole).freeze()

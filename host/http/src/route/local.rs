@@ -21,61 +21,68 @@ impl Router<'_> {
         let Some(streams) = self.shared.streams.load_full() else {
             return Err(Problem::no_owner("this node is not serving: it has no session").into());
         };
-        if let Some(turn) = self.upload.turn.as_deref().filter(|turn| !turn.can_follow_in(streams.session()))
+        if let Some(turn) =
+            self.exchange.turn.as_deref().filter(|turn| !turn.can_follow_in(streams.session()))
         {
             boxed(|| turn.wait_for_earlier()).await;
         }
+
         match self.request.operation {
             Operation::Create if known.is_none() => self.shared.admit_new_stream(self.input.path)?,
             Operation::Tail => self.admit_reader()?,
             _ => {}
         }
         count(&self.shared.counters.served);
+
         let head = self.head;
-        let deadline = self.upload.deadline();
-        let serve = Handler { shared: self.shared, streams: &streams, head, deadline };
-        let cause = match self.request.operation {
-            Operation::Create | Operation::Append => Cause::Write,
-            Operation::Read | Operation::Tail => Cause::Read,
-            Operation::Inspect | Operation::Delete => Cause::Unknown,
-        };
+        let deadline = self.exchange.deadline();
+        let handler = Handler { shared: self.shared, streams: &streams, head, deadline };
+
         // Placed before the body is read, so that it is not sent twice.
         if let Some(target) = known.filter(|_| needs_placement)
-            && let Some((node, by)) = boxed(|| serve.place(target, cause)).await?
+            && let Some((node, by)) =
+                boxed(|| handler.place(target, placement_cause(self.request.operation))).await?
         {
             self.placed_by = Some(by);
             if node != self.shared.node {
                 return Err(Failure::Moved(node));
             }
         }
+
         let mut response = match (self.request.operation, known) {
             (Operation::Create, _) => {
                 let fork = self.request.fork.as_ref();
                 let source = fork.map(|fork| &*fork.source).filter(|_| known.is_none());
                 match source.filter(|source| self.shared.log.view().stream_by_name(source).is_none()) {
                     Some(source) => Err(self.missing(source, Problem::source_not_found(), deadline).await),
-                    None => boxed(|| serve.create(self.upload, known, fork, self.request.closing)).await,
+                    None => boxed(|| handler.create(self.exchange, known, fork, self.request.closing)).await,
                 }
             }
             (_, None) => Err(self.missing(head.uri.path(), Problem::not_found(), deadline).await),
             (Operation::Append, Some(target)) => {
-                serve.append(self.upload, target, self.request.closing.reason).await
+                handler.append(self.exchange, target, self.request.closing.reason).await
             }
-            (Operation::Inspect, Some(target)) => boxed(|| serve.inspect(target)).await,
-            (Operation::Delete, Some(target)) => boxed(|| serve.delete(target)).await,
+            (Operation::Inspect, Some(target)) => boxed(|| handler.inspect(target)).await,
+            (Operation::Delete, Some(target)) => boxed(|| handler.delete(target)).await,
             (Operation::Read | Operation::Tail, Some(target)) => {
                 let history = self.request.history.as_deref();
-                boxed(|| serve.read(self.upload, self.request.query, history, target)).await
+                boxed(|| handler.read(self.exchange, self.request.query, history, target)).await
             }
         }?;
+
+        self.explain_placement(&mut response);
+        Ok(response)
+    }
+
+    /// Names the owner and the policy, if this request has placed the stream.
+    fn explain_placement(&self, response: &mut Response<Body>) {
         if self.placed_by.is_some() {
-            redirect::explain(&mut response, self.shared.node, self.placed_by);
+            redirect::explain(response, self.shared.node, self.placed_by);
         } else if response.status() == StatusCode::CREATED
             && let Some((owner, policy)) = self.first_placement()
         {
-            redirect::explain(&mut response, owner, Some(policy));
+            redirect::explain(response, owner, Some(policy));
         }
-        Ok(response)
     }
 
     /// The owner of a stream that was placed by its create, and the policy that chose it.
@@ -95,5 +102,13 @@ impl Router<'_> {
             Some(_) => Failure::Moved(self.shared.node),
             None => problem.into(),
         }
+    }
+}
+
+fn placement_cause(operation: Operation) -> Cause {
+    match operation {
+        Operation::Create | Operation::Append => Cause::Write,
+        Operation::Read | Operation::Tail => Cause::Read,
+        Operation::Inspect | Operation::Delete => Cause::Unknown,
     }
 }

@@ -23,12 +23,12 @@ pub use validate::owner_of;
 
 use crate::body::Body;
 use crate::error::{Problem, RETRY_AFTER};
+use crate::exchange::Exchange;
 use crate::handlers::stream::Failure;
 use crate::observation::Observation;
 use crate::request::StreamRequest;
 use crate::shared::Shared;
 use crate::target::Target;
-use crate::upload::Upload;
 use headwater_env::{boxed, count};
 use headwater_metadata::{Digest, Effective, NodeId, Stream, View};
 use headwater_node_stream::{has_to_be_placed, may_revive, stands_in};
@@ -51,7 +51,7 @@ pub struct Router<'a> {
     pub input: PolicyInput<'a>,
     pub head: &'a request::Parts,
     pub id: &'a HeaderValue,
-    pub upload: &'a mut Upload,
+    pub exchange: &'a mut Exchange,
     pub observation: &'a mut Observation,
     pub request: StreamRequest,
     /// The policy that placed the stream, if this request caused the placement.
@@ -69,17 +69,20 @@ impl Router<'_> {
             let missing = {
                 let mut outcome = self.attempt(&mut seen).await;
                 let missing = self.missing_memory(&outcome);
+                let sender = self.input.sender;
                 if missing.is_none()
-                    && !self.resends.should_resend(self.shared, self.input.sender, self.upload, &mut outcome)
+                    && !self.resends.should_resend(self.shared, sender, self.exchange, &mut outcome)
                 {
-                    return self.resends.conclude(self.head, self.upload, outcome);
+                    return self.resends.conclude(self.head, self.exchange, outcome);
                 }
                 missing
             };
+
             if let Some(bytes) = missing {
                 boxed(|| self.wait_for_memory(bytes)).await?;
                 continue;
             }
+
             headwater_env::fail_point_blocking!("http.resend");
             boxed(|| self.shared.wait_for_view(seen)).await;
         }
@@ -91,16 +94,19 @@ impl Router<'_> {
         let mut attempts = Attempts::default();
         loop {
             // No step may hold the view: an old one keeps the changes and the cache of its time in memory.
-            let (target, (route, facts)) = {
-                let view = self.input.view(self.upload.deadline()).await?;
+            let (target, route, facts) = {
+                let view = self.input.view(self.exchange.deadline()).await?;
                 *seen = view.index();
                 let stream = view.stream_by_name(self.head.uri.path());
-                (stream.map(|stream| Target::of(&view, stream)), self.inspect(&view, stream)?)
+                let target = stream.map(|stream| Target::of(&view, stream));
+                let (route, facts) = self.inspect(&view, stream)?;
+                (target, route, facts)
             };
+
             let id = target.as_ref().map(|target| target.id);
             match attempts.next_step(facts) {
                 Step::CatchUp => boxed(|| self.catch_up()).await?,
-                Step::Barrier => boxed(|| shared.read_barrier(self.upload.deadline())).await?,
+                Step::Barrier => boxed(|| shared.read_barrier(self.exchange.deadline())).await?,
                 Step::Send(node) if self.is_failing_over(node) => {
                     self.resends.delayed();
                     boxed(|| shared.wait_for_view(*seen)).await;
@@ -114,20 +120,14 @@ impl Router<'_> {
                         }
                         Err(Failure::Moved(owner)) => owner,
                     };
-                    count(&shared.counters.moved);
-                    self.resends.delayed();
-                    if shared.env.clock.monotonic() >= self.upload.deadline() {
-                        return Err(Problem::unavailable(
-                            "timed out waiting for stream transfer",
-                            RETRY_AFTER,
-                        ));
-                    }
+
+                    self.record_move()?;
                     match attempts.moved(shared.node, owner) {
                         Retry::Now => {}
                         Retry::After(delay) => shared.env.clock.sleep(delay).await,
                         Retry::Send(node) => {
                             // The policy has not yet chosen how to reach this owner.
-                            let view = self.input.view(self.upload.deadline()).await?;
+                            let view = self.input.view(self.exchange.deadline()).await?;
                             let route = self.input.route(&view, facts.operation, Ownership::Opened(node))?;
                             let index = view.index();
                             drop(view);
@@ -139,20 +139,24 @@ impl Router<'_> {
         }
     }
 
+    /// Calls the policy, and gathers what `step.rs` needs to know from this view.
     fn inspect(&mut self, view: &View, stream: Option<&Arc<Stream>>) -> Result<(Route, Facts), Problem> {
         let operation = self.request.operation;
         // A new fork is created by the owner of its source.
         let subject = stream.or_else(|| view.stream_by_name(&self.request.fork.as_ref()?.source));
         let effective = subject.map_or(Effective::Unregistered, |stream| view.effective(stream));
         let ownership = validate::ownership(effective);
+
         let route = self.input.route(view, operation, ownership)?;
         if let Some(fork) = &self.request.fork {
             self.input.admit_fork(view, &fork.source)?;
         }
         tracing::debug!(?effective, decision = %route.action, "routed");
+
         let here = self.shared.node;
         self.revives |= subject.is_some_and(|stream| may_revive(view, stream, here));
         let stands_in = subject.is_some_and(|stream| stands_in(&*self.shared.log, view, stream, here));
+
         let facts = Facts {
             sender: self.input.sender,
             operation,
@@ -166,11 +170,21 @@ impl Router<'_> {
         Ok((route, facts))
     }
 
+    /// Records that the stream has moved. Fails if there is no time left to follow it.
+    fn record_move(&mut self) -> Result<(), Problem> {
+        count(&self.shared.counters.moved);
+        self.resends.delayed();
+        if self.shared.env.clock.monotonic() >= self.exchange.deadline() {
+            return Err(Problem::unavailable("timed out waiting for stream transfer", RETRY_AFTER));
+        }
+        Ok(())
+    }
+
     /// Admits a live read once, however often it is routed.
     fn admit_reader(&mut self) -> Result<(), Problem> {
-        if self.upload.reader.is_none() {
-            let reader = self.shared.admit_reader(self.input, self.upload.credential.as_ref())?;
-            self.upload.reader = Some(Box::new(reader));
+        if self.exchange.reader.is_none() {
+            let reader = self.shared.admit_reader(self.input, self.exchange.credential.as_ref())?;
+            self.exchange.reader = Some(Box::new(reader));
         }
         Ok(())
     }
@@ -182,7 +196,7 @@ impl Router<'_> {
             self.shared.log.unreachable_for(session).is_some_and(|time| time < FAILOVER_WAIT)
                 && view.lease_bound(session).is_some()
                 && !self.shared.is_cut_off()
-                && self.shared.env.clock.monotonic() + FAILOVER_WAIT < self.upload.deadline()
+                && self.shared.env.clock.monotonic() + FAILOVER_WAIT < self.exchange.deadline()
         })
     }
 
@@ -192,8 +206,9 @@ impl Router<'_> {
         let watermark = self.shared.watermarks.heard();
         let mut views = self.shared.log.views();
         let env = &self.shared.env;
+
         loop {
-            let left = self.upload.deadline().saturating_sub(env.clock.monotonic());
+            let left = self.exchange.deadline().saturating_sub(env.clock.monotonic());
             match env.timeout(left.min(FAILOVER_POLL), views.wait_for(|index| *index >= watermark)).await {
                 Some(Ok(_)) => return Ok(()),
                 // A node that is cut off from the leader still hears of entries from other peers.

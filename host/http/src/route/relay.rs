@@ -18,6 +18,7 @@ impl Router<'_> {
         if self.request.history.is_some() {
             return None;
         }
+
         let shared = self.shared;
         let head = self.head;
         let query = self.request.query;
@@ -25,6 +26,7 @@ impl Router<'_> {
             let view = shared.log.view();
             Target::find(&view, head.uri.path()).filter(|_| view.version() >= V16)?
         };
+
         // Only the owner can tell a wrong offset from one that is newer than this view.
         let is_foreign =
             |offset| matches!(offset, Offset::Token(it) if it.position(&target.lineage).is_err());
@@ -32,9 +34,10 @@ impl Router<'_> {
         if is_foreign(query.offset) || resumed.is_some_and(is_foreign) {
             return None;
         }
+
         let streams = shared.streams.load_full()?;
-        let handler = Handler { shared, streams: &streams, head, deadline: self.upload.deadline() };
-        match handler.tail(self.upload, query, None, &target, Some(owner)).await {
+        let handler = Handler { shared, streams: &streams, head, deadline: self.exchange.deadline() };
+        match handler.tail(self.exchange, query, None, &target, Some(owner)).await {
             Ok(response) => Some(Ok(response)),
             Err(Failure::Problem(problem)) => Some(Err(problem)),
             Err(Failure::Moved(_)) => None,

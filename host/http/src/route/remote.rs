@@ -27,34 +27,6 @@ const MAX_OUTAGE: Duration = Duration::from_secs(1);
 const NEVER_OPENED: StreamEpoch = StreamEpoch(0);
 const OPENED_ONCE: StreamEpoch = StreamEpoch(1);
 
-/// When an owner is told how recent its view must be.
-enum Announcement {
-    Unnecessary,
-    InBackground,
-    BeforeRequest,
-}
-
-impl Announcement {
-    /// For a request that only the owner of the stream can serve.
-    fn for_stream(view: &View, id: StreamId, owner: NodeId) -> Announcement {
-        let Some(stream) = view.stream(id) else { return Announcement::BeforeRequest };
-        if view.history(id).len() != 1 {
-            return Announcement::BeforeRequest;
-        }
-        match view.effective(stream) {
-            // It had applied the placement before it opened the stream.
-            Effective::Opened(session) if session.node == owner && stream.epoch == OPENED_ONCE => {
-                Announcement::Unnecessary
-            }
-            // It knows no other owner, unless the name was in use before. So the first token need not wait.
-            Effective::Placed(node) if node == owner && stream.epoch == NEVER_OPENED => {
-                Announcement::InBackground
-            }
-            _ => Announcement::BeforeRequest,
-        }
-    }
-}
-
 impl Router<'_> {
     /// `index` is that of the view that chose `owner`.
     pub(super) async fn send(
@@ -64,19 +36,8 @@ impl Router<'_> {
         stream: Option<StreamId>,
         owner: NodeId,
     ) -> Result<Response<Body>, Problem> {
-        let counters = &self.shared.counters;
-        let head = self.head;
-        let operation = self.request.operation;
-        if self.input.sender == Sender::Peer {
-            count(&counters.relays_refused);
-            return Err(Problem::no_owner("request was forwarded to a node that does not own the stream"));
-        }
-        if self.shared.log.view().session_of(owner).is_none() {
-            return Err(Problem::no_owner("stream owner is not registered"));
-        }
-        if let Some((feature, since)) = self.newest_feature() {
-            self.shared.require_release(owner, since, feature)?;
-        }
+        self.check_can_send(owner)?;
+
         match self.announcement(stream, owner) {
             Announcement::Unnecessary => {}
             Announcement::InBackground => drop(tokio::spawn(self.announce(owner, index))),
@@ -85,28 +46,25 @@ impl Router<'_> {
         if self.revives && !self.has_responded(owner, index).await {
             return Err(Problem::no_owner(OWNER_UNREACHABLE));
         }
-        let length = self.upload.announced_length();
+
+        let counters = &self.shared.counters;
+        let length = self.exchange.upload.announced_length();
         let policy = self.placed_by.or(route.policy);
         let view = self.shared.log.view();
         let address = self.redirect_address(&view, &route.action, owner).filter(|_| !self.revives);
-        let unsafe_to_follow = may_lose_body(operation, &head.headers, self.upload)
-            || self.upload.is_entry
-            || is_event_source(head)
-            || user_agent::cannot_follow_redirects(&head.headers, !self.upload.is_empty())
-            || head.headers.get(FOLLOW_REDIRECTS).is_some_and(|value| value == "0")
-            || self.may_lose_access(&view)
-            // The client would take the owner's 204 for a duplicate that it did not send.
-            || self.resends.may_have_applied();
-        let target = spelling::redirect_target(&view, &head.uri);
-        let Some((address, target)) = address.zip(target).filter(|_| !unsafe_to_follow) else {
-            let is_live = operation == Operation::Tail;
+        let is_safe = !self.is_unsafe_to_redirect(&view);
+        let target = spelling::redirect_target(&view, &self.head.uri);
+        let Some((address, target)) = address.zip(target).filter(|_| is_safe) else {
+            let is_live = self.request.operation == Operation::Tail;
             if is_live {
                 self.admit_reader()?;
             }
+
             count(&counters.forwards);
             self.observation.handling = Handling::Forwarded;
             add(&counters.forwards_for_safety, u64::from(address.is_some()));
             drop(view);
+
             let mut response = match is_live {
                 true => boxed(|| self.forward_live(stream, owner)).await?,
                 false => self.forward(owner).await?,
@@ -117,11 +75,40 @@ impl Router<'_> {
             redirect::explain(&mut response, owner, policy);
             return Ok(response);
         };
+
         count(&counters.redirects);
         self.observation.handling = Handling::Redirected;
         self.count_sent(stream, owner, length);
         let redirect = redirect::redirect(owner, address, &target, policy);
         redirect.ok_or_else(|| Problem::unavailable("stream owner has no usable address", RETRY_AFTER))
+    }
+
+    /// Fails if the request must not be sent on, or `owner` could not serve it.
+    fn check_can_send(&self, owner: NodeId) -> Result<(), Problem> {
+        if self.input.sender == Sender::Peer {
+            count(&self.shared.counters.relays_refused);
+            return Err(Problem::no_owner("request was forwarded to a node that does not own the stream"));
+        }
+        if self.shared.log.view().session_of(owner).is_none() {
+            return Err(Problem::no_owner("stream owner is not registered"));
+        }
+        if let Some((feature, since)) = self.newest_feature() {
+            self.shared.require_release(owner, since, feature)?;
+        }
+        Ok(())
+    }
+
+    /// Whether the client might not follow a redirect, or might get a different result if it did.
+    fn is_unsafe_to_redirect(&self, view: &View) -> bool {
+        let head = self.head;
+        may_lose_body(self.request.operation, &head.headers, &self.exchange.upload)
+            || self.exchange.is_entry
+            || is_event_source(head)
+            || user_agent::cannot_follow_redirects(&head.headers, !self.exchange.upload.is_empty())
+            || head.headers.get(FOLLOW_REDIRECTS).is_some_and(|value| value == "0")
+            || self.may_lose_access(view)
+            // The client would take the owner's 204 for a duplicate that it did not send.
+            || self.resends.may_have_applied()
     }
 
     /// The part of the request that an earlier release would silently ignore, and the version that has added it.
@@ -185,10 +172,11 @@ impl Router<'_> {
             let setback = (lasted < REQUEST_TIMEOUT).then_some(Setback::NotApplied);
             return Err(Problem::unavailable(OWNER_UNREACHABLE, RETRY_AFTER).with_setback(setback));
         }
+
         // The owner applies the policy again. Version 14 has no policy that needs the address.
         let client = self.input.client().filter(|_| self.shared.log.view().version() >= V15);
         let span = self.observation.span.as_deref();
-        forward::forward(self.shared, owner, self.head, self.upload, self.id, client, span).await
+        forward::forward(self.shared, owner, self.head, self.exchange, self.id, client, span).await
     }
 
     async fn forward_live(
@@ -196,7 +184,7 @@ impl Router<'_> {
         stream: Option<StreamId>,
         owner: NodeId,
     ) -> Result<Response<Body>, Problem> {
-        let interrupted = self.shared.interruption(self.upload.reader.as_deref());
+        let interrupted = self.shared.interruption(self.exchange.reader.as_deref());
         let response = async {
             if let Some(response) = self.relay(owner).await {
                 return response;
@@ -206,6 +194,7 @@ impl Router<'_> {
             let _waiting = Gauge::new(&self.shared.counters, |c| &c.live_readers);
             self.forward(owner).await
         };
+
         tokio::select! {
             biased;
             response = response => response,
@@ -236,6 +225,34 @@ impl Router<'_> {
         };
         // With a shared address, a redirect could come back to this node.
         address_of(owner).filter(|address| address_of(self.shared.node) != Some(*address))
+    }
+}
+
+/// When an owner is told how recent its view must be.
+enum Announcement {
+    Unnecessary,
+    InBackground,
+    BeforeRequest,
+}
+
+impl Announcement {
+    /// For a request that only the owner of the stream can serve.
+    fn for_stream(view: &View, id: StreamId, owner: NodeId) -> Announcement {
+        let Some(stream) = view.stream(id) else { return Announcement::BeforeRequest };
+        if view.history(id).len() != 1 {
+            return Announcement::BeforeRequest;
+        }
+        match view.effective(stream) {
+            // It had applied the placement before it opened the stream.
+            Effective::Opened(session) if session.node == owner && stream.epoch == OPENED_ONCE => {
+                Announcement::Unnecessary
+            }
+            // It knows no other owner, unless the name was in use before. So the first token need not wait.
+            Effective::Placed(node) if node == owner && stream.epoch == NEVER_OPENED => {
+                Announcement::InBackground
+            }
+            _ => Announcement::BeforeRequest,
+        }
     }
 }
 

@@ -3,11 +3,11 @@
 
 use crate::body::Body;
 use crate::error::Problem;
+use crate::exchange::Exchange;
 use crate::request::Sender;
 use crate::request::user_agent;
 use crate::response;
 use crate::shared::Shared;
-use crate::upload::Upload;
 use headwater_env::count;
 use headwater_node_protocol::headers::{self, names};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header, request};
@@ -93,15 +93,17 @@ impl Resends {
         &mut self,
         shared: &Shared,
         sender: Sender,
-        upload: &Upload,
+        exchange: &Exchange,
         outcome: &mut Outcome,
     ) -> bool {
         let Some(setback) = Setback::take(outcome) else { return false };
+
         let is_possible = sender == Sender::Client
-            && upload.is_repeatable()
-            && shared.env.clock.monotonic() + MIN_TIME_LEFT < upload.deadline();
+            && exchange.upload.is_repeatable()
+            && shared.env.clock.monotonic() + MIN_TIME_LEFT < exchange.deadline();
         // Otherwise no new owner will appear in this node's view, and the client should try another node.
         let is_promising = || !shared.is_cut_off() && shared.log.no_quorum().is_none();
+
         let should_resend = is_possible && is_promising() && self.allows(setback);
         if should_resend {
             count(&shared.counters.moved);
@@ -121,10 +123,11 @@ impl Resends {
     }
 
     /// Turns the outcome of the last attempt into that of the request.
-    pub fn conclude(&self, head: &request::Parts, upload: &Upload, outcome: Outcome) -> Outcome {
+    pub fn conclude(&self, head: &request::Parts, exchange: &Exchange, outcome: Outcome) -> Outcome {
         if !self.may_have_applied || head.method != Method::POST {
             return outcome;
         }
+
         let unknown =
             || Problem::outcome_unknown("the stream's owner failed; the append may still be stored");
         match outcome {
@@ -132,7 +135,7 @@ impl Resends {
                 // A conditional writer would expect this offset next, and overlook the appends before it.
                 let is_conditional = head.headers.contains_key(names::EXPECTED_OFFSET)
                     || head.headers.contains_key(header::IF_MATCH);
-                if !upload.is_empty()
+                if !exchange.upload.is_empty()
                     && !is_conditional
                     && !is_reused_epoch(&head.headers, response.headers())
                 {

@@ -30,7 +30,7 @@ impl Router<'_> {
             Origin::Local
         };
         let bytes = origin.memory_of(response);
-        (!self.shared.try_reserve_response(&mut self.upload.response_memory, bytes)).then_some(bytes)
+        (!self.shared.try_reserve_response(&mut self.exchange.response_memory, bytes)).then_some(bytes)
     }
 
     pub(super) async fn wait_for_memory(&mut self, bytes: usize) -> Result<(), Problem> {
@@ -38,7 +38,7 @@ impl Router<'_> {
         if self.request.query.offset == Offset::Now {
             return Err(self.shared.refuse_response());
         }
-        self.upload.response_memory = self.shared.reserve_response(bytes, self.upload.deadline()).await?;
+        self.exchange.response_memory = self.shared.reserve_response(bytes, self.exchange.deadline()).await?;
         Ok(())
     }
 }

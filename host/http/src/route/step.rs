@@ -59,23 +59,28 @@ pub struct Attempts {
 impl Attempts {
     pub fn next_step(&mut self, facts: Facts) -> Step {
         let (Decision::Redirect(node) | Decision::Forward(node)) = facts.decision else { return Step::Serve };
+
         // A forwarded request cannot be forwarded again, so the first node places the stream.
         if facts.needs_placement {
             return Step::Serve;
         }
+
         // Any node can serve a stream without an owner. The sender's policy chose this one, and the
         // local policy may differ during a swap.
         if facts.sender == Sender::Peer && !facts.has_owner {
             return Step::Serve;
         }
+
         if facts.view_is_behind {
             return Step::CatchUp;
         }
+
         // A stream missing from this view may already have an owner other than `node`.
         if !facts.exists && facts.operation != Operation::Create && !self.ran_barrier {
             self.ran_barrier = true;
             return Step::Barrier;
         }
+
         Step::Send(node)
     }
 

@@ -43,6 +43,7 @@ pub fn route(here: NodeId, ownership: Ownership, decide: impl Fn(Memory, NodeId)
             outcome = decide(Memory::Empty, here);
         }
     }
+
     let ends_at = |node| outcome.used_request || decide(Memory::Empty, node).action.node().is_none();
     let stands = matches!(outcome.action, Action::Reject(..))
         || match (outcome.action.node(), owner(ownership)) {
@@ -50,6 +51,7 @@ pub fn route(here: NodeId, ownership: Ownership, decide: impl Fn(Memory, NodeId)
             (Some(node), Some(owner)) => node == owner && owner != here,
             (Some(node), None) => node != here && ends_at(node),
         };
+
     let action = if stands { outcome.action } else { Action::Route(native_route(here, ownership)) };
     let policy = outcome.policy.filter(|_| stands && outcome.fallback.is_none());
     Route { action, policy, overruled: !stands }

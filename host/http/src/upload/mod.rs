@@ -12,10 +12,10 @@ pub use keep_alive::KeepAlive;
 
 use crate::access::Credential;
 use crate::body::{Body, BoxError};
-use crate::capacity::admission::AdmittedReader;
 use crate::capacity::memory::Pressure;
 use crate::capacity::{Charge, PEER_WINDOW, Reservation, Use};
 use crate::error::Problem;
+use crate::exchange::Exchange;
 use crate::handlers::batch::order::Turn;
 use crate::request::Sender;
 use crate::request::present::Present;
@@ -71,32 +71,17 @@ impl From<UploadError> for Problem {
     }
 }
 
-/// A request body and the request's deadline.
+/// A request body, and how far it has been read.
 pub struct Upload {
-    place: State,
+    state: State,
     /// No data is in flight: the client is waiting for `100 Continue` or has stalled.
     held_back: bool,
     /// Drained before the response, not after it.
     http2: bool,
-    /// Monotonic deadline. Time spent waiting for the client or in a long-poll extends it.
-    deadline: Duration,
-    shared: Arc<Shared>,
-    /// Whether the request is an entry of a client's batch.
-    pub is_entry: bool,
-    /// Set if that batch has other entries for the same stream.
-    pub turn: Option<Box<Turn>>,
-    /// The request's optional headers.
-    pub present: Present,
-    /// Set once the request is authorized, unless it needs no credential.
-    pub credential: Option<Credential>,
-    /// Set once a live read is admitted.
-    pub reader: Option<Box<AdmittedReader>>,
     /// What the sender may send while the body is not read. Zero over HTTP/1, where that stays in the socket.
     window: usize,
     /// The charge for the window, until the body is read.
     unread: Option<Box<Charge>>,
-    /// Set once a response that is not small has found memory.
-    pub response_memory: Option<Reservation>,
 }
 
 /// Where a request body comes from.
@@ -123,51 +108,20 @@ enum State {
 }
 
 impl Upload {
-    pub(super) fn new(
-        head: &request::Parts,
-        present: Present,
-        source: Source,
-        sender: Sender,
-        shared: Arc<Shared>,
-        deadline: Duration,
-    ) -> Upload {
+    pub fn new(head: &request::Parts, present: Present, source: Source, sender: Sender) -> Upload {
         let held_back =
             present.expect && head.headers.get(header::EXPECT).is_some_and(|expect| !expect.is_empty());
         let http2 = head.version == Version::HTTP_2;
-        let is_entry = matches!(source, Source::Entry { .. });
+
         let window = match &source {
             Source::Wire(incoming) if http2 => window(incoming, sender),
             _ => 0,
         };
-        let (place, turn) = match source {
-            Source::Wire(incoming) => (State::Wire(incoming), None),
-            Source::Received(body) => (State::Received(body), None),
-            Source::Entry { body, turn, .. } => (State::Received(body), turn),
+        let state = match source {
+            Source::Wire(incoming) => State::Wire(incoming),
+            Source::Received(body) | Source::Entry { body, .. } => State::Received(body),
         };
-        Upload {
-            place,
-            held_back,
-            http2,
-            deadline,
-            shared,
-            is_entry,
-            turn,
-            present,
-            credential: None,
-            reader: None,
-            window,
-            unread: None,
-            response_memory: None,
-        }
-    }
-
-    /// Charges for what may arrive while the request is routed. Returns false if there is no memory for it.
-    pub fn reserve_window(&mut self) -> bool {
-        if self.window == 0 {
-            return true;
-        }
-        self.unread = self.shared.capacity.ledger.try_charge(Use::UnreadBody, self.window).map(Box::new);
-        self.unread.is_some()
+        Upload { state, held_back, http2, window, unread: None }
     }
 
     /// Gives up an HTTP/2 body at once, because draining it would keep the request in memory.
@@ -175,19 +129,9 @@ impl Upload {
         self.held_back |= self.http2;
     }
 
-    /// The request's monotonic deadline.
-    pub fn deadline(&self) -> Duration {
-        self.deadline
-    }
-
-    /// Extends the deadline by a wait that the client requested.
-    pub fn waited(&mut self, waited: Duration) {
-        self.deadline += waited;
-    }
-
     /// Whether the body is known to be empty without reading it.
     pub fn is_empty(&self) -> bool {
-        match &self.place {
+        match &self.state {
             State::Wire(incoming) => incoming.is_end_stream(),
             State::Received(bytes) | State::Memory(bytes, _) => bytes.is_empty(),
             State::Streamed => false,
@@ -197,12 +141,12 @@ impl Upload {
 
     /// Whether the whole body is still available for another attempt.
     pub fn is_repeatable(&self) -> bool {
-        !matches!(self.place, State::Streamed)
+        !matches!(self.state, State::Streamed)
     }
 
     /// The length of an unread or buffered body, or 0 if it is unknown or above the limit.
     pub fn announced_length(&self) -> u64 {
-        match &self.place {
+        match &self.state {
             State::Wire(incoming) => {
                 incoming.size_hint().exact().filter(|it| *it <= MAX_BODY as u64).unwrap_or(0)
             }
@@ -211,9 +155,32 @@ impl Upload {
         }
     }
 
+    /// Whether the client waits for `100 Continue`.
+    pub fn is_held_back(&self) -> bool {
+        self.held_back
+    }
+
+    /// Drops a buffered body.
+    pub fn discard(&mut self) {
+        self.state = State::Gone;
+    }
+}
+
+/// Receiving a body takes the node's memory, counts against the credential and extends the deadline.
+impl Exchange {
+    /// Charges for what may arrive while the request is routed. Returns false if there is no memory for it.
+    pub fn reserve_window(&mut self) -> bool {
+        if self.upload.window == 0 {
+            return true;
+        }
+        self.upload.unread =
+            self.shared.capacity.ledger.try_charge(Use::UnreadBody, self.upload.window).map(Box::new);
+        self.upload.unread.is_some()
+    }
+
     /// Rejects an announced length above `limit` without asking the client for the body.
     fn check_length(&self, limit: usize) -> Result<(), UploadError> {
-        match &self.place {
+        match &self.upload.state {
             State::Wire(incoming) if incoming.size_hint().lower() > limit as u64 => {
                 Err(UploadError::TooLarge { limit: limit.min(self.shared.settings.memory.max_body()) })
             }
@@ -222,11 +189,11 @@ impl Upload {
     }
 
     /// Buffers the whole body. Later calls return the same bytes.
-    pub fn read(&mut self) -> impl Future<Output = Result<Bytes, UploadError>> {
+    pub fn read_body(&mut self) -> impl Future<Output = Result<Bytes, UploadError>> {
         self.read_and_count(None)
     }
 
-    /// Like [`Upload::read`], and renews the append's stream while the body keeps arriving.
+    /// Like [`Exchange::read_body`], and renews the append's stream while the body keeps arriving.
     pub fn read_append(
         &mut self,
         keep_alive: KeepAlive<'_>,
@@ -235,8 +202,8 @@ impl Upload {
     }
 
     async fn read_and_count(&mut self, keep_alive: Option<KeepAlive<'_>>) -> Result<Bytes, UploadError> {
-        let is_new = !matches!(self.place, State::Memory(..));
-        let bytes = self.buffer(keep_alive).await?;
+        let is_new = !matches!(self.upload.state, State::Memory(..));
+        let bytes = self.buffer_body(keep_alive).await?;
         if is_new {
             add(&self.shared.counters.uploaded_bytes, bytes.len() as u64);
         }
@@ -244,8 +211,8 @@ impl Upload {
     }
 
     /// Whether the body is known to have at most `limit` bytes, and can be buffered without waiting for memory.
-    pub fn fits(&self, limit: usize) -> bool {
-        match &self.place {
+    pub fn body_fits(&self, limit: usize) -> bool {
+        match &self.upload.state {
             State::Wire(incoming) => {
                 let mut limit = limit.min((self.shared.capacity.uploads.available() / 2).max(UNRESERVED));
                 limit = limit.min(self.shared.settings.memory.max_body());
@@ -260,21 +227,16 @@ impl Upload {
         }
     }
 
-    /// Whether the client waits for `100 Continue`.
-    pub fn is_held_back(&self) -> bool {
-        self.held_back
-    }
-
-    /// Like [`Upload::read`], for a body that its owner will count.
-    pub fn buffer(
+    /// Like [`Exchange::read_body`], for a body that its owner will count.
+    pub fn buffer_body(
         &mut self,
         keep_alive: Option<KeepAlive<'_>>,
     ) -> impl Future<Output = Result<Bytes, UploadError>> {
         self.receive(MAX_BODY, keep_alive)
     }
 
-    /// Like [`Upload::buffer`], with a lower limit.
-    pub fn buffer_at_most(&mut self, limit: usize) -> impl Future<Output = Result<Bytes, UploadError>> {
+    /// Like [`Exchange::buffer_body`], with a lower limit.
+    pub fn buffer_body_at_most(&mut self, limit: usize) -> impl Future<Output = Result<Bytes, UploadError>> {
         self.receive(limit, None)
     }
 
@@ -285,22 +247,23 @@ impl Upload {
     ) -> Result<Bytes, UploadError> {
         let limit = limit.min(self.shared.settings.memory.max_body());
         self.check_length(limit)?;
+
         let receiver = Receiver {
             shared: &self.shared,
             credential: self.credential.as_ref(),
-            deadline: self.deadline,
-            window: self.window,
+            deadline: self.deadline(),
+            window: self.upload.window,
             keep_alive,
         };
-        let Received { bytes, reservation, waited } = match &mut self.place {
+        let Received { bytes, reservation, waited } = match &mut self.upload.state {
             State::Wire(incoming) => {
-                self.held_back = false;
-                self.unread = None;
+                self.upload.held_back = false;
+                self.upload.unread = None;
                 let read = receiver.read_whole(incoming, limit).await;
-                self.held_back = match read {
+                self.upload.held_back = match read {
                     Err(UploadError::Stalled | UploadError::Broken(_)) => true,
                     // Its client may have stalled, and should learn of the refusal at once.
-                    Err(UploadError::Busy) => self.http2,
+                    Err(UploadError::Busy) => self.upload.http2,
                     _ => false,
                 };
                 read?
@@ -318,8 +281,9 @@ impl Upload {
             State::Streamed => return Err(already_streamed()),
             State::Gone => return Ok(Bytes::new()),
         };
-        self.deadline += waited;
-        self.place = State::Memory(bytes.clone(), reservation);
+
+        self.waited(waited);
+        self.upload.state = State::Memory(bytes.clone(), reservation);
         self.check_credential(waited)?;
         Ok(bytes)
     }
@@ -327,11 +291,12 @@ impl Upload {
     /// Reserves `bytes` for what is parsed from a buffered body.
     pub fn reserve_parsed(&self, bytes: usize) -> impl Future<Output = Result<Reservation, UploadError>> {
         // A small body may take from the reserve, but must not wait there for more than the reserve has.
-        let reservation = self.shared.capacity.uploads.try_reserve(bytes, self.announced_length() as usize);
+        let reservation =
+            self.shared.capacity.uploads.try_reserve(bytes, self.upload.announced_length() as usize);
         let receiver = Receiver {
             shared: &self.shared,
             credential: None,
-            deadline: self.deadline,
+            deadline: self.deadline(),
             window: 0,
             keep_alive: None,
         };
@@ -343,11 +308,6 @@ impl Upload {
         }
     }
 
-    /// Drops a buffered body.
-    pub fn discard(&mut self) {
-        self.place = State::Gone;
-    }
-
     /// A slow upload must not outlive its credential.
     fn check_credential(&self, waited: Duration) -> Result<(), UploadError> {
         let (Some(credential), Some(auth)) = (&self.credential, &self.shared.auth) else { return Ok(()) };
@@ -356,12 +316,12 @@ impl Upload {
 
     /// Drains an unread HTTP/2 body before the response is sent. An early response is legal, but some clients
     /// then hang or report an error.
-    pub async fn finish(&mut self) {
-        if !self.http2 || self.held_back {
+    pub async fn drain_body(&mut self) {
+        if !self.upload.http2 || self.upload.held_back {
             return;
         }
-        if let State::Wire(incoming) = std::mem::replace(&mut self.place, State::Gone) {
-            self.unread = None;
+        if let State::Wire(incoming) = std::mem::replace(&mut self.upload.state, State::Gone) {
+            self.upload.unread = None;
             drain(incoming, &self.shared, self.credential.as_ref()).await;
         }
     }
@@ -370,29 +330,29 @@ impl Upload {
     ///
     /// Reading it sends `100 Continue`. If it exceeds this node's limit, the owner probably rejects it too, and gets
     /// a moment to do so. An owner with more memory still receives it.
-    pub fn forward(&mut self) -> Result<(UnsyncBoxBody<Bytes, BoxError>, bool), UploadError> {
+    pub fn forward_body(&mut self) -> Result<(UnsyncBoxBody<Bytes, BoxError>, bool), UploadError> {
         self.check_length(MAX_BODY)?;
-        if !self.held_back || self.check_length(self.shared.settings.memory.max_body()).is_ok() {
-            return Ok((self.take()?, false));
+        if !self.upload.held_back || self.check_length(self.shared.settings.memory.max_body()).is_ok() {
+            return Ok((self.take_body()?, false));
         }
         let delay = self.shared.env.clock.sleep(CONTINUE_DELAY);
-        let body = self.take()?;
+        let body = self.take_body()?;
         let frames = delay.map(|()| BodyStream::new(body)).flatten_stream();
         Ok((StreamBody::new(frames).boxed_unsync(), true))
     }
 
-    fn take(&mut self) -> Result<UnsyncBoxBody<Bytes, BoxError>, UploadError> {
-        match &self.place {
+    fn take_body(&mut self) -> Result<UnsyncBoxBody<Bytes, BoxError>, UploadError> {
+        match &self.upload.state {
             State::Received(bytes) | State::Memory(bytes, _) => {
                 return Ok(Body::Full(bytes.clone()).boxed_unsync());
             }
-            _ if self.is_empty() => return Ok(Body::Empty.boxed_unsync()),
+            _ if self.upload.is_empty() => return Ok(Body::Empty.boxed_unsync()),
             _ => {}
         }
-        let length = self.announced_length() as usize;
-        self.unread = None;
-        let memory = ForwardingMemory::reserve(&self.shared, length, self.window)?;
-        let State::Wire(incoming) = std::mem::replace(&mut self.place, State::Streamed) else {
+        let length = self.upload.announced_length() as usize;
+        self.upload.unread = None;
+        let memory = ForwardingMemory::reserve(&self.shared, length, self.upload.window)?;
+        let State::Wire(incoming) = std::mem::replace(&mut self.upload.state, State::Streamed) else {
             return Err(already_streamed());
         };
         let incoming = memory.attach(incoming);
@@ -423,13 +383,13 @@ fn already_streamed() -> UploadError {
     UploadError::Broken("it was already forwarded".into())
 }
 
-impl Drop for Upload {
+impl Drop for Exchange {
     fn drop(&mut self) {
-        if let State::Received(bytes) = &self.place {
+        if let State::Received(bytes) = &self.upload.state {
             charge(&self.shared, self.credential.as_ref(), bytes.len());
         }
-        let State::Wire(incoming) = std::mem::replace(&mut self.place, State::Gone) else { return };
-        if !incoming.is_end_stream() && !self.held_back {
+        let State::Wire(incoming) = std::mem::replace(&mut self.upload.state, State::Gone) else { return };
+        if !incoming.is_end_stream() && !self.upload.held_back {
             let shared = self.shared.clone();
             let credential = self.credential.take();
             tokio::spawn(async move { drain(incoming, &shared, credential.as_ref()).await });

@@ -9,10 +9,11 @@ use crate::access::{Credential, Gate};
 use crate::body::Body;
 use crate::capacity::{ALLOWANCE, Abort, Reservation, ResponseMemory, hold_until_written};
 use crate::error::Problem;
+use crate::exchange::Exchange;
 use crate::frontend::Frontend;
 use crate::request::Sender;
 use crate::response;
-use crate::upload::{Source, Upload};
+use crate::upload::Source;
 use bytes::Bytes;
 use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{FutureExt, StreamExt};
@@ -44,26 +45,26 @@ pub async fn handle(
     head: &request::Parts,
     root: &str,
     id: &HeaderValue,
-    upload: &mut Upload,
+    exchange: &mut Exchange,
 ) -> Result<Response<Body>, Problem> {
     let auth = frontend.shared.auth.as_ref();
     if let Some(auth) = auth {
         // The entries count against the rates, so the batch does not.
-        upload.credential = Some(Credential::new(Gate { auth, sender, head }.bearer().await?, false));
+        exchange.credential = Some(Credential::new(Gate { auth, sender, head }.bearer().await?, false));
     }
     let headers = common_headers(&head.headers, id);
     let sizes = Sizes::new(&headers, frontend.shared.settings.memory.max_body());
-    let (entries, plan, reservation) = match read_entries(head, root, upload, sizes).await {
+    let (entries, plan, reservation) = match read_entries(head, root, exchange, sizes).await {
         Ok(read) => read,
         Err(problem) => {
-            if let Some((auth, credential)) = auth.zip(upload.credential.as_ref()) {
+            if let Some((auth, credential)) = auth.zip(exchange.credential.as_ref()) {
                 auth.admit(&credential.grant)?;
-                auth.charge(&credential.grant, upload.announced_length() as usize);
+                auth.charge(&credential.grant, exchange.upload.announced_length() as usize);
             }
             return Err(problem);
         }
     };
-    upload.discard();
+    exchange.upload.discard();
 
     let memory = ResponseMemory::new(reservation);
     memory.shrink_to(plan.bytes);
@@ -74,7 +75,7 @@ pub async fn handle(
         uri: head.uri.clone(),
         version: head.version,
         headers,
-        deadline: upload.deadline(),
+        deadline: exchange.deadline(),
         slots: Semaphore::new(plan.max_running),
         memory: memory.clone(),
         abort: abort.clone(),
@@ -94,16 +95,16 @@ pub async fn handle(
 async fn read_entries(
     head: &request::Parts,
     root: &str,
-    upload: &mut Upload,
+    exchange: &mut Exchange,
     sizes: Sizes,
 ) -> Result<(Vec<Entry>, Plan, Reservation), Problem> {
     check_head(head, root)?;
-    let body = upload.buffer_at_most(MAX_BATCH_BODY).await?;
+    let body = exchange.buffer_body_at_most(MAX_BATCH_BODY).await?;
 
     // Entries are far larger than their text, so a batch waits without them. A second round has the exact size.
     let mut bytes = sizes.estimate(root, &body);
     loop {
-        let reservation = upload.reserve_parsed(bytes).await?;
+        let reservation = exchange.reserve_parsed(bytes).await?;
         let entries = parse(root, &body)?;
         let plan = sizes.plan(&entries)?;
         if plan.bytes <= bytes {

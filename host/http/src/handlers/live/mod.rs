@@ -12,10 +12,10 @@ use crate::body::Body;
 use crate::capacity;
 use crate::counters::Gauge;
 use crate::error::{Problem, RETRY_AFTER};
+use crate::exchange::Exchange;
 use crate::fanout::{ReadError, Reader};
 use crate::response;
 use crate::target::Target;
-use crate::upload::Upload;
 use headwater_env::count;
 use headwater_metadata::{CloseReason, NodeId, Position};
 use headwater_node_protocol::headers::{self, names};
@@ -42,7 +42,7 @@ impl Handler<'_> {
     /// GET with `live`. With an `owner`, this node relays the stream, and there is no `history`.
     pub async fn tail(
         &self,
-        upload: &mut Upload,
+        exchange: &mut Exchange,
         query: Query,
         history: Option<&History>,
         target: &Target,
@@ -55,8 +55,8 @@ impl Handler<'_> {
             (None, None) => Origin::Local,
         };
         match query.live {
-            Live::Sse => self.sse(origin, upload, from, query.cursor, target).await,
-            _ => self.long_poll(origin, upload, from, query.cursor, target).await,
+            Live::Sse => self.sse(origin, exchange, from, query.cursor, target).await,
+            _ => self.long_poll(origin, exchange, from, query.cursor, target).await,
         }
     }
 
@@ -142,20 +142,20 @@ impl Handler<'_> {
     }
 
     /// Reserves the memory for the response that carries `read`, if it is free.
-    fn try_reserve(&self, upload: &mut Upload, origin: &Origin, read: &Read) -> bool {
+    fn try_reserve(&self, exchange: &mut Exchange, origin: &Origin, read: &Read) -> bool {
         let origin = if matches!(origin, Origin::Remote(..)) {
             capacity::Origin::Peer
         } else {
             capacity::Origin::Local
         };
         // A JSON array is one byte longer than its messages.
-        self.shared.try_reserve_response(&mut upload.response_memory, origin.memory_for(read.len() + 1))
+        self.shared.try_reserve_response(&mut exchange.response_memory, origin.memory_for(read.len() + 1))
     }
 
     async fn long_poll(
         &self,
         mut origin: Origin,
-        upload: &mut Upload,
+        exchange: &mut Exchange,
         from: ReadFrom,
         client: Option<u64>,
         target: &Target,
@@ -164,11 +164,12 @@ impl Handler<'_> {
         let _waiting = Gauge::new(&self.shared.counters, |c| &c.live_readers);
         // A `Reader` counts itself.
         let _counted = matches!(origin, Origin::Local).then(|| self.streams.count_reader(target.id));
-        let mut read = self.first(&mut origin, from, READ, target, upload.credential.as_ref()).await?;
+
+        let mut read = self.first(&mut origin, from, READ, target, exchange.credential.as_ref()).await?;
         if read.is_empty() && !read.eof {
-            let interrupted = self.shared.interruption(upload.reader.as_deref());
+            let interrupted = self.shared.interruption(exchange.reader.as_deref());
             let wait =
-                limit_wait(upload.credential.as_ref(), &self.shared.env, self.shared.settings.long_poll);
+                limit_wait(exchange.credential.as_ref(), &self.shared.env, self.shared.settings.long_poll);
             let begun = self.shared.env.clock.monotonic();
             let more = self.more(&mut origin, read.next, wait, target);
             let more = tokio::select! {
@@ -178,19 +179,22 @@ impl Handler<'_> {
                 }
                 cause = interrupted => Err(Problem::unavailable(cause, RETRY_AFTER).into()),
             };
+
             // Waiting for data does not count against the deadline of a rerouted request.
-            upload.waited(self.shared.env.clock.monotonic().saturating_sub(begun));
+            exchange.waited(self.shared.env.clock.monotonic().saturating_sub(begun));
             read = match more {
                 // Return the tail that this request confirmed: a retry would resolve `now` later and skip appends.
                 Err(failure) if from == ReadFrom::Now && failure.is_retryable() => read,
-                Ok(more) if from == ReadFrom::Now && !self.try_reserve(upload, &origin, &more) => read,
+                Ok(more) if from == ReadFrom::Now && !self.try_reserve(exchange, &origin, &more) => read,
                 more => more?,
             };
         }
+
         let cursor = self.cursor(client);
         let start = read.start;
         let is_open = !read.eof;
         let reason = self.reason_of(&read, &origin, target)?;
+
         let mut response = match read.is_empty() {
             true => cursor::nothing_new(&read, &target.lineage, cursor),
             // The client polls again from the next offset, so a cached tail cannot hide appends.
@@ -209,7 +213,7 @@ impl Handler<'_> {
     async fn sse(
         &self,
         mut origin: Origin,
-        upload: &Upload,
+        exchange: &Exchange,
         from: ReadFrom,
         client: Option<u64>,
         target: &Target,
@@ -220,11 +224,13 @@ impl Handler<'_> {
             Some(offset) => self.begin(offset, target).await?,
             None => from,
         };
+
         // A relayed reader may have to wait for a failover. The response counts itself.
         let is_relayed = matches!(origin, Origin::Remote(..));
         let waiting = is_relayed.then(|| Gauge::new(&self.shared.counters, |c| &c.live_readers));
-        let read = self.first(&mut origin, from, EVENTS, target, upload.credential.as_ref()).await?;
+        let read = self.first(&mut origin, from, EVENTS, target, exchange.credential.as_ref()).await?;
         drop(waiting);
+
         let cursor = self.cursor(client);
         let reason = self.reason_of(&read, &origin, target)?;
         if resumed.is_some() && read.is_empty() && read.eof {
@@ -233,6 +239,7 @@ impl Handler<'_> {
             data::add_close_reason(reason, &mut response);
             return Ok(response);
         }
+
         let encoding = Encoding::of(&read.content_type);
         count(&self.shared.counters.sse_streams);
         let start = read.start;
@@ -242,7 +249,8 @@ impl Handler<'_> {
             Origin::Remote(reader, _) => reader,
         };
         reader.record_close_reason(reason);
-        let follower = Follower::new(self.shared.clone(), reader, target, read, cursor, upload);
+        let follower = Follower::new(self.shared.clone(), reader, target, read, cursor, exchange);
+
         let mut response = Response::new(follower.into_body(has_history));
         if has_history {
             self.report_start(start, target, &mut response);

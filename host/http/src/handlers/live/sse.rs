@@ -9,10 +9,10 @@ use crate::body::{Body, BoxError};
 use crate::capacity::{EventQueue, Origin, Parked, SMALL_PIECE, SMALLEST_PIECE};
 use crate::counters::Gauge;
 use crate::error::RETRY_AFTER;
+use crate::exchange::Exchange;
 use crate::fanout::{MAX_PIECE, Next, ReadError, Reader};
 use crate::shared::Shared;
 use crate::target::Target;
-use crate::upload::Upload;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use headwater_env::wake::Relay;
@@ -72,15 +72,15 @@ impl Follower {
         target: &Target,
         read: Read,
         cursor: u64,
-        upload: &Upload,
+        exchange: &Exchange,
     ) -> Follower {
         let encoding = Encoding::of(&read.content_type);
         // Jitter spreads the reconnects.
         let env = &shared.env;
         let life = shared.settings.sse_life;
         let early = cursor::within(life / 6, env.entropy.u64());
-        let expired = env.clock.sleep(limit_wait(upload.credential.as_ref(), env, life - early));
-        let interrupted = shared.interruption(upload.reader.as_deref());
+        let expired = env.clock.sleep(limit_wait(exchange.credential.as_ref(), env, life - early));
+        let interrupted = shared.interruption(exchange.reader.as_deref());
         let ended = async move {
             tokio::select! {
                 biased;

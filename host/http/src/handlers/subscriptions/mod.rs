@@ -7,9 +7,9 @@ pub mod path;
 
 use crate::body::Body;
 use crate::error::{Problem, hide_store_error};
+use crate::exchange::Exchange;
 use crate::response;
 use crate::shared::Shared;
-use crate::upload::Upload;
 use body::{Invalid, SubscriptionSpec};
 use headwater_metadata::*;
 use headwater_node_protocol::{fields, headers, time};
@@ -121,11 +121,12 @@ impl Reserved<'_> {
     }
 
     /// Handles the request.
-    pub async fn handle(&self, rest: &str, upload: &mut Upload) -> Result<Response<Body>, Problem> {
+    pub async fn handle(&self, rest: &str, exchange: &mut Exchange) -> Result<Response<Body>, Problem> {
         let Some(resource) = Resource::read(rest) else {
             let text = "the reserved paths are __ds/jwks.json and __ds/subscriptions/{id}";
             return Ok(Error::new(StatusCode::NOT_FOUND, "SUBSCRIPTION_NOT_FOUND", text).into_response());
         };
+
         let method = &self.head.method;
         let allowed: &[Method] = match resource {
             Resource::Keys => &[Method::GET],
@@ -142,11 +143,13 @@ impl Reserved<'_> {
             response.headers_mut().insert(header::ALLOW, allowed);
             return Ok(response);
         }
+
         if !self.is_authentic_worker(&resource).await? {
             return Ok(Error::from(RequestError::Token(BadToken::Invalid)).into_response());
         }
+
         let body = match *method {
-            Method::PUT | Method::POST => upload.read().await?,
+            Method::PUT | Method::POST => exchange.read_body().await?,
             _ => bytes::Bytes::new(),
         };
         let result = match body.len() > MAX_BODY {
@@ -155,8 +158,8 @@ impl Reserved<'_> {
                 Err(Error::new(StatusCode::PAYLOAD_TOO_LARGE, "INVALID_REQUEST", text))
             }
             false => {
-                self.authorize_wake_stream(upload, &body)?;
-                self.shared.with_deadline(upload.deadline(), self.serve_archived(resource, &body)).await?
+                self.authorize_wake_stream(exchange, &body)?;
+                self.shared.with_deadline(exchange.deadline(), self.serve_archived(resource, &body)).await?
             }
         };
         Ok(result.unwrap_or_else(Error::into_response))
@@ -179,8 +182,8 @@ impl Reserved<'_> {
     }
 
     /// A pull-wake subscription appends to its wake stream, so its creator must be allowed to.
-    fn authorize_wake_stream(&self, upload: &Upload, body: &[u8]) -> Result<(), Problem> {
-        if let Some(credential) = upload.credential.as_ref().filter(|_| self.head.method == Method::PUT)
+    fn authorize_wake_stream(&self, exchange: &Exchange, body: &[u8]) -> Result<(), Problem> {
+        if let Some(credential) = exchange.credential.as_ref().filter(|_| self.head.method == Method::PUT)
             && let Ok(SubscriptionSpec { delivery: Delivery::WakeStream(path), .. }) =
                 body::subscription(self.root, body)
         {
@@ -192,6 +195,7 @@ impl Reserved<'_> {
     async fn serve(&self, resource: Resource, body: &[u8]) -> HandlerResult {
         let service = &self.shared.subscriptions;
         let root = self.root;
+
         match (resource, &self.head.method) {
             (Resource::Keys, _) => self.keys().await,
             (Resource::Subscription(id), &Method::PUT) => {
@@ -268,6 +272,7 @@ impl Reserved<'_> {
     fn describe(&self, subscription: &Subscription, tails: &Tails) -> Value {
         let view = self.shared.log.view();
         let interest = &subscription.interest;
+
         let mut streams = shown::streams(&view, subscription, tails, MAX_LISTED);
         streams.sort_by(|a, b| a.path.cmp(&b.path));
         let there: BTreeSet<StreamId> = streams.iter().map(|stream| stream.id).collect();
@@ -280,6 +285,7 @@ impl Reserved<'_> {
         let listed = listed.map(|(path, by_name, acked)| {
             json!({ "path": path, "link_type": shown::link_type(by_name), "acked_offset": acked })
         });
+
         let (kind, webhook, wake_stream) = match &subscription.delivery {
             Delivery::Webhook(url) => {
                 let base = shown::base(&view, &subscription.origin, &self.address());
@@ -292,6 +298,7 @@ impl Reserved<'_> {
             }
             Delivery::WakeStream(path) => ("pull-wake", Value::Null, json!(path)),
         };
+
         json!({
             "id": subscription.name,
             "subscription_id": subscription.name,

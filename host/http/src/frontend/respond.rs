@@ -1,0 +1,273 @@
+//! The entry point of every request, and what is done to every response.
+
+use super::Frontend;
+use super::detach::DetachOnDrop;
+use crate::body::Body;
+use crate::capacity::RequestCharge;
+use crate::capacity::memory::Pressure;
+use crate::error::Problem;
+use crate::exchange::Exchange;
+use crate::handlers::{batch, live};
+use crate::observation::Observation;
+use crate::process::probe::Probe;
+use crate::request::present::Present;
+use crate::request::{Sender, is_event_source, loggable_target, user_agent};
+use crate::upload::Source;
+use crate::{access, cors, response};
+use futures_util::future::Either;
+use headwater_env::{count, limit_disk_reads};
+use headwater_node_peer::ForwardBody;
+use headwater_node_protocol::headers::names;
+use headwater_node_protocol::limits::REQUEST_TIMEOUT;
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version, header, request};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use std::pin::pin;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tracing::Instrument;
+
+impl Frontend {
+    /// Handles a client request.
+    pub fn handle(&self, request: Request<Incoming>) -> impl Future<Output = Response<Body>> + Send + use<> {
+        let charge = self.shared.admit_request(&request, self.connection.as_ref());
+        let is_batch = batch::is_batch_path(request.uri().path());
+        let respond = || self.clone().respond(Sender::Client, request.map(Source::Wire), charge);
+        if is_batch {
+            // hyper drops the request when its client hangs up, even if the whole body has arrived.
+            Either::Left(DetachOnDrop::new(Box::pin(respond()), self.shared.clone()))
+        } else {
+            Either::Right(respond())
+        }
+    }
+
+    /// `charge` is `None` if the node has no memory limit, or if a batch has reserved the request's memory.
+    pub(crate) async fn respond(
+        self,
+        sender: Sender,
+        request: Request<Source>,
+        mut charge: Option<Box<RequestCharge>>,
+    ) -> Response<Body> {
+        let is_admitted = charge.as_deref_mut().is_none_or(RequestCharge::start);
+        let (head, body) = request.into_parts();
+        let is_batched = !matches!(body, Source::Wire(_));
+        let present = Present::of(&head.headers);
+        let id = match present.request_id {
+            true => response::request_id(&head.headers, || self.shared.next_id()),
+            false => response::new_request_id(self.shared.next_id()),
+        };
+
+        if sender == Sender::Client {
+            if let Some(probe) = Probe::of(&head) {
+                let mut response = self.respond_to_probe(probe, &head, id);
+                response.body_mut().hold(charge);
+                return response;
+            }
+            if let Some(admin) = self.shared.process.admin_for(&head).filter(|_| is_admitted)
+                && let Source::Wire(body) = body
+            {
+                let mut response = admin.respond(head, body, id, Some(self.clone())).await;
+                response.body_mut().hold(charge.map(RequestCharge::for_response));
+                return response;
+            }
+            count(&self.shared.counters.requests);
+        }
+
+        let mut observation = Observation::start(&self.shared.env, self.shared.tracer.as_ref(), &head, &id);
+        let deadline = match body {
+            Source::Entry { deadline, .. } => deadline,
+            _ => observation.started + self.timeout(sender, &head.headers),
+        };
+        let mut exchange = Exchange::new(&head, present, body, sender, self.shared.clone(), deadline);
+        let span = tracing::debug_span!(
+            "request",
+            id = id.to_str().unwrap_or_default(),
+            method = %head.method,
+            target = ?loggable_target(&head.uri),
+            relayed = sender == Sender::Peer,
+        );
+
+        let result = if !(is_admitted && exchange.reserve_window()) {
+            exchange.upload.abandon();
+            Err(self.shared.refuse_request())
+        } else {
+            // Pinned first, because each wrapper would copy it.
+            let handler = pin!(self.dispatch(sender, &head, &id, &mut exchange, &mut observation));
+            let handler = limit_disk_reads(handler, || self.may_read_disk(head.uri.path()));
+            // Proposals carry the request id to the leader's log.
+            headwater_raft::as_request(id.clone(), handler.instrument(span)).await
+        };
+
+        let mut response = result.unwrap_or_else(|problem| self.error_response(problem, sender, &head));
+        // The forwarding node adds the common headers, and so does the response to a batch.
+        let id = (!is_batched).then_some(id);
+        self.finish_response(&mut response, sender, &head, id, &mut exchange);
+        exchange.drain_body().await;
+        observation.finish(&self.shared.env, &self.shared.stats, response.status());
+
+        if !is_admitted && head.version == Version::HTTP_2 && self.shared.has_pressure(Pressure::Critical) {
+            // The client can leave a body unread, and so keep the request's memory.
+            *response.body_mut() = Body::Empty;
+        }
+        self.hold_until_sent(&mut response, &mut exchange, charge);
+        response
+    }
+
+    fn respond_to_probe(&self, probe: Probe, head: &request::Parts, id: HeaderValue) -> Response<Body> {
+        let mut response = self.shared.process.probe(probe, self.shared.probe_check.get(), &head.method);
+        response::finish(&mut response, id);
+        cors::restrict(&self.shared.settings, &head.headers, response.headers_mut());
+        response
+    }
+
+    /// The request timeout. A forwarded request inherits the sender's deadline.
+    fn timeout(&self, sender: Sender, headers: &HeaderMap) -> Duration {
+        let left = if sender == Sender::Peer { headers.get(names::TIME_LEFT) } else { None };
+        let left = left.and_then(|left| left.to_str().ok()?.parse().ok()).map(Duration::from_millis);
+        left.map_or(REQUEST_TIMEOUT, |left| left.min(REQUEST_TIMEOUT))
+    }
+
+    /// A batch looks up no stream itself, and each of its entries is limited separately.
+    fn may_read_disk(&self, path: &str) -> bool {
+        !self.shared.log.view().is_open_name(path) && !batch::is_batch_path(path)
+    }
+
+    fn error_response(&self, mut problem: Problem, sender: Sender, head: &request::Parts) -> Response<Body> {
+        if let (Some(auth), Some(denial)) = (&self.shared.auth, problem.denial()) {
+            auth.record(denial);
+        }
+
+        if (problem.is_retryable() || problem.is_throttled()) && is_event_source(head) {
+            count(&self.shared.counters.put_off);
+            return live::reconnect(self.shared.retry());
+        }
+
+        // The Rust client reads the problem's code, and its released versions expect the ordinary statuses.
+        if user_agent::is_producer(&head.headers) && !user_agent::is_rust_client(&head.headers) {
+            problem.adapt_to_producer(head.headers.get(names::PRODUCER_SEQ));
+        }
+        if sender == Sender::Client {
+            return problem.into_response(&head.method);
+        }
+
+        if self.shared.is_cut_off() || *self.shared.stop.borrow() {
+            problem = problem.owner_is_leaving(&head.method);
+        }
+        peer_response(problem, &head.method)
+    }
+
+    /// Counts a response, decides whether its connection stays open, and applies the credential and CORS. With an
+    /// `id`, it also adds the common headers.
+    fn finish_response(
+        &self,
+        response: &mut Response<Body>,
+        sender: Sender,
+        head: &request::Parts,
+        id: Option<HeaderValue>,
+        exchange: &mut Exchange,
+    ) {
+        self.count_response(sender, response.status());
+
+        let is_read = head.method == Method::GET && !response.status().is_client_error();
+        let is_crowding = is_read && self.close_if_crowding();
+        // An SSE client may have vanished, so do not keep its connection.
+        let is_sse = response.headers().get(header::CONTENT_TYPE) == Some(&response::EVENT_STREAM);
+        let is_displaced = exchange.reader.as_ref().is_some_and(|reader| reader.is_displaced());
+        if (is_sse || is_displaced || is_crowding) && head.version < Version::HTTP_2 {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        // A long-poll frees its place now, because the next one may follow the last byte at once.
+        if !is_sse {
+            exchange.reader = None;
+        }
+
+        let credential = exchange.credential.take_if(|_| head.method == Method::GET);
+        if credential.is_some() || exchange.present.credentials {
+            response::make_private(response.headers_mut());
+        }
+        if let (Some(auth), Some(credential)) = (&self.shared.auth, credential) {
+            access::protect(auth, &self.shared.env.clock, credential, response);
+        }
+
+        if let Some(id) = id {
+            response::finish(response, id);
+        }
+        if sender == Sender::Client {
+            cors::restrict(&self.shared.settings, &head.headers, response.headers_mut());
+        }
+    }
+
+    fn count_response(&self, sender: Sender, status: StatusCode) {
+        if status.as_u16() >= 400 {
+            count(&self.shared.counters.refused);
+        }
+        // A full tenant is not a failure of the cluster.
+        if status.is_server_error() && status != StatusCode::INSUFFICIENT_STORAGE {
+            count(&self.shared.counters.failed);
+            if sender == Sender::Client {
+                self.shared.stats.count_error();
+            }
+        }
+    }
+
+    /// Keeps the request's memory, and the place of an SSE reader, until the response is sent.
+    fn hold_until_sent(
+        &self,
+        response: &mut Response<Body>,
+        exchange: &mut Exchange,
+        charge: Option<Box<RequestCharge>>,
+    ) {
+        if let Some(reservation) = exchange.response_memory.take()
+            && response.status() == StatusCode::OK
+        {
+            self.shared.hold_response(response.body_mut(), reservation, self.connection.as_ref());
+        }
+
+        let reader = exchange.reader.take();
+        if reader.is_some() || charge.is_some() {
+            response.body_mut().hold((reader, charge.map(RequestCharge::for_response)));
+        }
+    }
+
+    /// Closes the connection of a reader if it takes the room of a writer. Returns whether it does.
+    ///
+    /// A client that was there before the node became crowded keeps its connection, because it might not get another.
+    fn close_if_crowding(&self) -> bool {
+        let Some(connection) = &self.connection else { return false };
+        let is_crowding = connection.is_reserved.load(Relaxed) && self.shared.crowded(connection).is_some();
+        if is_crowding {
+            connection.close.notify_one();
+        }
+        is_crowding
+    }
+}
+
+/// The response to a request that is forwarded to a node that is starting.
+pub fn starting(method: &Method) -> Response<ForwardBody> {
+    peer_response(Problem::no_owner("this node is starting"), method).map(BodyExt::boxed_unsync)
+}
+
+/// An error response for a forwarding node.
+fn peer_response(problem: Problem, method: &Method) -> Response<Body> {
+    let setback = problem.setback();
+    let mut response = problem.into_response(method);
+    if let Some(setback) = setback {
+        setback.announce(response.headers_mut());
+    }
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The future is allocated and copied for every request. Use `boxed` for large branches.
+    #[test]
+    fn the_request_future_is_small() {
+        fn output_size<F>(_: fn(&Frontend, Request<Incoming>) -> F) -> usize {
+            size_of::<F>()
+        }
+        let size = output_size(Frontend::handle);
+        assert!(size <= 3 << 10, "{size} bytes");
+    }
+}
