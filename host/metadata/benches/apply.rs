@@ -100,6 +100,7 @@ fn commands() -> Vec<(&'static str, Vec<Command>)> {
     let first = StreamEpoch(1);
     let zero = StreamEpoch(0);
     let three = Session { node: NodeId(3), epoch: Epoch(100) };
+
     let transfer = Command::Transfer { stream: open, epoch: first, target: NodeId(2) };
     let put = Command::PutPolicy {
         name: "p".into(),
@@ -110,6 +111,7 @@ fn commands() -> Vec<(&'static str, Vec<Command>)> {
     let close = Command::Close { stream: open, epoch: first, end: Position(100), touched_ms: 5 };
     let replace = Command::Replace { stream: open, epoch: first, run: Run { crc: 1, ..run(0, 100) } };
     let set = Command::SetNode { node: NodeId(2), slots: Some(4), labels: None, draining: None };
+
     vec![
         ("create", vec![create(STREAMS)]),
         ("create, 256 in an entry", (0..256).map(|n| create(STREAMS + n)).collect()),
@@ -140,10 +142,12 @@ fn long_streams(c: &mut Criterion) {
     for chunk in Vec::from_iter(100..RUNS).chunks(1_000) {
         apply(&mut state, chunk.iter().map(|n| commit(1..2, *n, n + 1)).collect());
     }
+
     // As many runs as one batch of compaction replaces.
     for n in 100..116 {
         apply(&mut state, vec![commit(2..1_252, n, n + 1)]);
     }
+
     let merged = |id| (StreamId(id), epoch, Run { object: run(0, 2 * RUNS).object, ..run(100, 116) });
     let last = Run { object: run(0, 2 * RUNS).object, ..run(RUNS - 16, RUNS) };
     let subscribe = Subscribe::Create(NewSubscription {
@@ -156,6 +160,7 @@ fn long_streams(c: &mut Criterion) {
         tails: Vec::new(),
         now_ms: 1,
     });
+
     let mut group = c.benchmark_group("long");
     group.sample_size(10).warm_up_time(std::time::Duration::from_millis(200));
     group.measurement_time(std::time::Duration::from_millis(600));

@@ -37,11 +37,13 @@ impl EntryHash<StreamId> for Stream {
             forks,
             deleted,
         } = self;
+
         let (kind, placement) = match *ownership {
             Ownership::Placed(node) => (Ownership::Placed(NodeId(0)), hash("placed", &(id, node))),
             Ownership::Refused(from) => (Ownership::Placed(NodeId(0)), hash("refused", &(id, from))),
             other => (other, Sum::default()),
         };
+
         let identity = (id, name, content_type, created_ms, expiry, fork);
         let owner = (kind, epoch, transfer, touched_ms);
         let content = (start, end, eof, checkpoint, (damaged, offsets, losses), forks, deleted);
@@ -201,6 +203,7 @@ impl EntryHash<u64> for SigningKey {
 pub(crate) fn hash_scalars(state: &State) -> Sums {
     let next = (state.next_stream, state.next_subscription, state.interests_index);
     let mut fencing = hash("next", &next);
+
     if state.version > V14 {
         fencing.add(hash("version", &state.version));
     }
@@ -225,6 +228,7 @@ pub(crate) fn hash_scalars(state: &State) -> Sums {
     if state.revocations > 0 {
         fencing.add(hash("revocations", &state.revocations));
     }
+
     fencing.add(state.deployment.hash());
     Sums { fencing, placement: hash("active", &state.active) }
 }

@@ -180,10 +180,12 @@ impl State {
             }));
             prefix = canonical;
         }
+
         let mut others = Vec::from_iter(others);
         if order == Order::Descending {
             others.reverse();
         }
+
         let mut others = others.into_iter().peekable();
         let mut range = names.with_prefix(&prefix, after, order).peekable();
         std::iter::from_fn(move || {

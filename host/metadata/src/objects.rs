@@ -117,6 +117,7 @@ impl State {
         for piece in pieces {
             by_object.entry(piece.object()).or_default().add(piece.bytes());
         }
+
         for (object, removed) in by_object {
             match self.derived.references.get(&object) {
                 Some(old @ Unhashed(References { count, bytes })) if count > removed.count => {

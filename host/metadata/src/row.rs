@@ -47,9 +47,11 @@ pub(crate) fn decode(
     if !rest.is_empty() {
         return Err(postcard::Error::DeserializeBadEncoding);
     }
+
     let (id, name, created_ms, touched, offsets): (StreamId, &str, u64, u64, u64) = identity;
     let (expiry, ownership, epoch, transfer) = owner;
     let (start, end, eof, runs, checkpoint, damaged, losses, fork, forks, deleted) = content;
+
     Ok(Stream {
         id,
         name: name.into(),

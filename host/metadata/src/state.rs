@@ -360,11 +360,13 @@ impl State {
         let Some((old, new, damaged)) = changed else {
             return;
         };
+
         if damaged {
             self.derived.damaged.insert(id);
         } else if self.derived.damaged.contains(&id) {
             self.derived.damaged.remove(&id);
         }
+
         let (owner, transfer, deleted, life) = old;
         let (new_owner, new_transfer, new_deleted, new_life) = new;
         if (owner, deleted) != (new_owner, new_deleted) {
@@ -378,6 +380,7 @@ impl State {
         if matches!(owner, Ownership::Opened(_)) != matches!(new_owner, Ownership::Opened(_)) {
             self.index_retention(id);
         }
+
         self.groups.update(id, new_owner, new_transfer);
         self.derived.transferring(id, transfer, new_transfer);
         self.derived.expiring(id, life, new_life);

@@ -23,6 +23,7 @@ impl State {
         for id in Vec::from_iter(self.discarded.map().keys().copied()) {
             self.drop_discarded(id, usize::MAX);
         }
+
         for session in Vec::from_iter(self.live.map().keys().copied()) {
             // Evicting a registered session cannot fail.
             let _ = sessions::evict(self, self.index, session, RetiredBy::Evicted);
@@ -36,15 +37,18 @@ impl State {
                 });
             }
         }
+
         for id in Vec::from_iter(self.subscriptions.map().keys().copied()) {
             self.change_subscription(id, &[], |subscription| subscription.wake = None);
         }
+
         self.retired = Table::new();
         self.wal_stores = Table::new();
         self.wal_servers = Table::new();
         self.lease_bounds = Table::new();
         self.health = Table::new();
         self.derived.unrecovered.clear();
+
         for object in Vec::from_iter(self.unlinked()) {
             self.unlinked.remove(&object);
         }

@@ -34,6 +34,7 @@ impl Apply<'_> {
                 rejected.push((run.stream, why));
             }
         }
+
         let covered = rejected.iter().all(|(_, why)| matches!(why, Rejection::NoStream(_)));
         let before = self.state.progress(self.by).map_or(WalSeq(0), |progress| progress.trim);
         if covered && trim > before {
@@ -198,6 +199,7 @@ impl Apply<'_> {
     fn cut(&mut self, parts: &[Moved]) -> bool {
         let Moved { stream: id, from: Piece::Run(from), .. } = parts[0] else { return false };
         let Some(stream) = self.state.stream(id) else { return false };
+
         let mut copies = Vec::new();
         for part in parts {
             match part.to {
@@ -206,6 +208,7 @@ impl Apply<'_> {
                 _ => return false,
             }
         }
+
         let is_inside = |to: &Run| from.start <= to.start && to.end <= from.end;
         let is_ordered = copies.windows(2).all(|pair| pair[0].end < pair[1].start);
         let retained = self.state.retained_ranges(stream).into_iter();
@@ -218,6 +221,7 @@ impl Apply<'_> {
         if stream.runs.after(from.start).next() != Some(from) || !is_valid {
             return false;
         }
+
         if copies.is_empty() {
             self.release(id);
         } else {

@@ -231,7 +231,8 @@ impl Apply<'_> {
             Place { stream } => self.place(*stream, Cause::Unknown, None),
             PlaceFirst { stream, cause } => self.place(*stream, *cause, None),
             PlaceDecided { stream, basis, decision, added } => {
-                self.place(*stream, Cause::Unknown, Some((*basis, decision, added)))
+                let carried = place::Carried { basis: *basis, decision, added };
+                self.place(*stream, Cause::Unknown, Some(carried))
             }
             Open { stream, epoch } => self.open(*stream, *epoch, None),
             OpenChecked { stream, epoch, basis } => self.open(*stream, *epoch, Some(*basis)),

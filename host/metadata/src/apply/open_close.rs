@@ -14,6 +14,7 @@ impl Apply<'_> {
         if stream.ownership == Ownership::Opened(self.by) {
             return Ok(Done::Redundant(Answer::Opened(stream.epoch)));
         }
+
         self.not_open_elsewhere(stream)?;
         let stream = self.stream_at(id, epoch)?;
         if let Some(transfer) = stream.transfer.filter(|transfer| transfer.target != self.by.node) {
@@ -25,6 +26,7 @@ impl Apply<'_> {
         if self.state.is_enforced() {
             self.check_basis(basis.ok_or(Rejection::StaleDecision)?)?;
         }
+
         let from = stream.ownership.last_node();
         let node = Some(self.by.node);
         if from != node {
@@ -32,6 +34,7 @@ impl Apply<'_> {
             let decision = Decision { node, by: Digest::BUILTIN, failed: false, reason };
             self.record(id, from, self.state.trigger_for(stream), decision);
         }
+
         self.state.approvals.remove(&id);
         let next = StreamEpoch(epoch.0 + 1);
         let by = self.by;
@@ -56,10 +59,12 @@ impl Apply<'_> {
         if closed_before && stream.epoch == epoch && stream.end == end {
             return Ok(Done::Redundant(Answer::Done));
         }
+
         let stream = self.opened(id, epoch)?;
         if stream.end != end {
             return Err(Rejection::NotFlushed { tail: end, end: stream.end });
         }
+
         let node = self.by.node;
         self.state.change_stream(id, |stream| {
             release_ownership(stream, Ownership::Closed(node));

@@ -10,8 +10,91 @@ use crate::decision::{Cause, Decision, DecisionExtension, Event, Trigger};
 use crate::model::*;
 use crate::placement::{Candidate, Chosen};
 use crate::version::V15;
+use std::sync::Arc;
+
+/// A decision that the proposer has made, and that its command carries.
+pub(super) struct Carried<'a> {
+    /// The constraints index at which it decided.
+    pub basis: u64,
+    pub decision: &'a Decision,
+    pub added: &'a DecisionExtension,
+}
+
+/// The decision to apply.
+struct Choice {
+    decision: Decision,
+    group: Option<Arc<str>>,
+    /// Whether the chosen node may open the stream without another check by the policy.
+    is_checked: bool,
+}
 
 impl Apply<'_> {
+    /// Assigns an owner, or returns the existing one.
+    pub(super) fn place(
+        &mut self,
+        id: StreamId,
+        cause: Cause,
+        carried: Option<Carried<'_>>,
+    ) -> CommandResult {
+        let stream = self.existing(id)?;
+        if let Ownership::Opened(session) = stream.ownership {
+            return match self.state.retired(session) {
+                Some(ended) if !ended.keeps_streams() => Err(Rejection::WaitsForRecovery(session)),
+                _ => Ok(Done::Redundant(Answer::Owner(session.node))),
+            };
+        }
+
+        let incumbent = self.state.incumbent(stream);
+        if let Some(node) = incumbent.filter(|node| self.state.is_approved(id, *node)) {
+            return Ok(Done::Redundant(Answer::Owner(node)));
+        }
+
+        let candidates = self.state.choices();
+        let Choice { decision, group, is_checked } = match carried {
+            Some(carried) => self.adopt(carried, incumbent, &candidates)?,
+            None if self.state.proposer_decides() => return Err(Rejection::StaleDecision),
+            None => {
+                let (decision, group) =
+                    self.state.decide_placement(self.placement, self.by.node, stream, &candidates, cause);
+                Choice { decision, group, is_checked: true }
+            }
+        };
+
+        let from = stream.ownership.last_node();
+        let trigger = self.state.trigger_for(stream);
+        let Decision { node, by, failed, .. } = decision;
+        let (ownership, answer) = match node {
+            None if candidates.is_empty() => return Err(Rejection::NoCandidate),
+            None => (Ownership::Refused(from), Answer::PlacementRefused(decision.reason.clone())),
+            Some(node) if incumbent == Some(node) => {
+                if is_checked {
+                    self.approve(id, node);
+                }
+                self.state.join_group(id, group);
+                return Ok(Done::Applied(Answer::Placed { node, by }));
+            }
+            Some(node) => {
+                let chosen = Chosen { node, by, failed };
+                self.placement.placed_for(self.state, stream, self.by.node, &candidates, chosen, cause);
+                self.state.loads.modify(&node, |reported| reported.placed_since += 1);
+                if is_checked {
+                    self.approve(id, node);
+                }
+                (Ownership::Placed(node), Answer::Placed { node, by })
+            }
+        };
+
+        self.state.change_stream(id, |stream| stream.ownership = ownership);
+        self.state.join_group(id, group);
+        // Suspension would let a few bad names lift the constraints of all other streams.
+        if !self.state.is_enforced() {
+            self.state.active.record_placement(failed);
+        }
+
+        self.record(id, from, trigger, decision);
+        Ok(Done::Applied(answer))
+    }
+
     pub(super) fn create_placed(&mut self, create: &CreateStream, closing: CloseOptions) -> CommandResult {
         let created = self.create_stream(create, closing)?;
         if let Done::Applied(Answer::Stream(id)) = created {
@@ -30,85 +113,30 @@ impl Apply<'_> {
         Ok(created)
     }
 
-    /// Assigns an owner, or returns the existing one. `carried` is the proposer's decision and its basis.
-    pub(super) fn place(
-        &mut self,
-        id: StreamId,
-        cause: Cause,
-        carried: Option<(u64, &Decision, &DecisionExtension)>,
-    ) -> CommandResult {
-        let stream = self.existing(id)?;
-        if let Ownership::Opened(session) = stream.ownership {
-            return match self.state.retired(session) {
-                Some(ended) if !ended.keeps_streams() => Err(Rejection::WaitsForRecovery(session)),
-                _ => Ok(Done::Redundant(Answer::Owner(session.node))),
-            };
+    /// Accepts the proposer's decision unless it is stale. A home that the group has got since then wins.
+    fn adopt(
+        &self,
+        carried: Carried<'_>,
+        incumbent: Option<NodeId>,
+        candidates: &[Candidate],
+    ) -> Result<Choice, Rejection> {
+        let Carried { basis, decision, added } = carried;
+        self.check_basis(basis)?;
+        if !self.is_available(decision.node, incumbent, candidates) {
+            return Err(Rejection::StaleDecision);
         }
-        let incumbent = self.state.incumbent(stream);
-        if let Some(node) = incumbent.filter(|node| self.state.is_approved(id, *node)) {
-            return Ok(Done::Redundant(Answer::Owner(node)));
+
+        let group = added.group.clone();
+        // A rejection would make fencing state depend on groups. Without an approval, the policy checks the
+        // home before it opens the stream.
+        if let Some(node) = decision.node
+            && incumbent != Some(node)
+            && let Some(prefix) = &added.group
+            && let Some(home) = self.unseen_home(node, added, candidates)
+        {
+            return Ok(Choice { decision: self.state.joining(home, prefix), group, is_checked: false });
         }
-        let candidates = self.state.choices();
-        let mut is_checked = true;
-        let (decision, group) = match carried {
-            Some((basis, decision, added)) => {
-                self.check_basis(basis)?;
-                if !self.is_available(decision.node, incumbent, &candidates) {
-                    return Err(Rejection::StaleDecision);
-                }
-                let mut decision = decision.clone();
-                // A rejection would make fencing state depend on groups. Without an approval, the policy checks
-                // the home before it opens the stream.
-                if let Some(node) = decision.node
-                    && incumbent != Some(node)
-                    && let Some(prefix) = &added.group
-                    && let Some(home) = self.unseen_home(node, added, &candidates)
-                {
-                    decision = self.state.joining(home, prefix);
-                    is_checked = false;
-                }
-                (decision, added.group.clone())
-            }
-            None if self.state.proposer_decides() => return Err(Rejection::StaleDecision),
-            None => self.state.decide_placement(self.placement, self.by.node, stream, &candidates, cause),
-        };
-        let from = stream.ownership.last_node();
-        let trigger = self.state.trigger_for(stream);
-        let Decision { node, by, failed, .. } = decision;
-        let (ownership, answer) = match node {
-            None if candidates.is_empty() => return Err(Rejection::NoCandidate),
-            None => (Ownership::Refused(from), Answer::PlacementRefused(decision.reason.clone())),
-            Some(node) if incumbent == Some(node) => {
-                if is_checked {
-                    self.approve(id, node);
-                }
-                self.state.join_group(id, group);
-                return Ok(Done::Applied(Answer::Placed { node, by }));
-            }
-            Some(node) => {
-                self.placement.placed_for(
-                    self.state,
-                    stream,
-                    self.by.node,
-                    &candidates,
-                    Chosen { node, by, failed },
-                    cause,
-                );
-                self.state.loads.modify(&node, |reported| reported.placed_since += 1);
-                if is_checked {
-                    self.approve(id, node);
-                }
-                (Ownership::Placed(node), Answer::Placed { node, by })
-            }
-        };
-        self.state.change_stream(id, |stream| stream.ownership = ownership);
-        self.state.join_group(id, group);
-        // Suspension would let a few bad names lift the constraints of all other streams.
-        if !self.state.is_enforced() {
-            self.state.active.record_placement(failed);
-        }
-        self.record(id, from, trigger, decision);
-        Ok(Done::Applied(answer))
+        Ok(Choice { decision: decision.clone(), group, is_checked: true })
     }
 
     /// Whether the proposer's choice is still possible. `None` refuses the stream.
@@ -149,6 +177,7 @@ impl Apply<'_> {
         }
     }
 
+    /// Adds a decision to the stream's history.
     pub(super) fn record(
         &mut self,
         id: StreamId,

@@ -34,6 +34,7 @@ impl Apply<'_> {
         if component.len() > MAX_COMPONENT {
             return Err(Rejection::TooLarge(format!("the component has more than {MAX_COMPONENT} bytes")));
         }
+
         let digest = sha256(component);
         let known = self.state.policy(digest);
         if known.is_none() && self.state.policies().count() >= MAX_POLICIES {
@@ -48,12 +49,14 @@ impl Apply<'_> {
         if let Some(other) = known.filter(|known| known.name != *name) {
             return Err(Rejection::PolicyNamed(digest, other.name.to_string()));
         }
+
         let fault_limit = known.and_then(|known| known.fault_limit);
         let newest = self.state.policy_by_name(name).is_some_and(|policy| policy.digest == digest);
         let same = known.is_some_and(|it| it.version == *version && it.needs == needs);
         if newest && same {
             return Ok(Done::Redundant(Answer::Policy(digest)));
         }
+
         let policy = Policy {
             digest,
             name: name.clone(),

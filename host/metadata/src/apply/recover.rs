@@ -21,12 +21,14 @@ impl Apply<'_> {
         if retired.recovered {
             return Ok(Done::Redundant(Answer::Refused(Vec::new())));
         }
+
         let owner = match retired.keeps_streams() {
             true => Ownership::Placed(session.node),
             false => Ownership::Closed(session.node),
         };
         // Restored if the last part is rejected. The clone only increments a few reference counts.
         let before = last.then(|| self.state.clone());
+
         let mut skipped = Vec::new();
         let mut lost = Vec::new();
         for (n, found) in streams.iter().enumerate() {
@@ -39,11 +41,13 @@ impl Apply<'_> {
         if !lost.is_empty() {
             self.state.retired.modify(&session, |retired| retired.lost.append(&mut lost));
         }
+
         let Some(before) = before else {
             let nothing = skipped.len() == streams.len();
             let answer = Answer::Refused(skipped);
             return Ok(if nothing { Done::Redundant(answer) } else { Done::Applied(answer) });
         };
+
         let open = self.state.open_count(session);
         if open > 0 {
             *self.state = before;
@@ -67,6 +71,7 @@ impl Apply<'_> {
             return Err(Rejection::NotOpen(session));
         }
         self.check_commit(stream, &found.run)?;
+
         let closes = found.run.eof && !stream.eof;
         self.state.add_run(&found.run);
         if closes && let Some(reason) = reasons.get(&found.run.stream) {
@@ -75,6 +80,7 @@ impl Apply<'_> {
         if more {
             return Ok(());
         }
+
         self.state.change_stream(found.run.stream, |stream| {
             release_ownership(stream, owner);
             stream.touched_ms = stream.touched_ms.max(found.now_ms);

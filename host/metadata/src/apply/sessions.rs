@@ -20,36 +20,34 @@ pub(super) fn register(state: &mut State, index: u64, register: &Register) -> Co
     if state.is_removed(session.node) {
         return Err(Rejection::NodeRemoved(session.node));
     }
+
     let known = state.node(session.node).cloned();
     let highest = known.as_ref().map(|node| node.highest);
     if highest == Some(session.epoch) {
         let live = known.as_ref().and_then(|node| node.live.as_ref());
-        return match live.is_some_and(|live| live.registration == registration) {
-            true => Ok(Done::Redundant(Answer::Done)),
-            false => Err(Rejection::EpochTaken(session.epoch)),
-        };
+        if live.is_some_and(|live| live.registration == registration) {
+            return Ok(Done::Redundant(Answer::Done));
+        }
+        return Err(Rejection::EpochTaken(session.epoch));
     }
-    match (register.continues, highest) {
-        (Some(epoch), Some(highest)) if epoch != highest => return Err(Rejection::LaterProcess(highest)),
-        (Some(epoch), None) => return Err(Rejection::NoSession(Session { epoch, ..session })),
-        _ => {}
-    }
-    if let Some(highest) = highest.filter(|highest| session.epoch < *highest) {
-        return Err(Rejection::LowerEpoch { offered: session.epoch, highest });
-    }
+    check_epoch(register, highest)?;
+
     if known.as_ref().is_some_and(|node| node.live.is_some()) {
         retire(state, index, session.node, RetiredBy::Replaced);
     }
+
     let info = register.info.clone();
     state.retain_overridden(session.node, &info.labels);
     let (slots, labels, draining) = match known {
         Some(node) => (node.slots, node.labels, node.draining),
         None => (info.slots, Arc::new(info.labels.clone()), false),
     };
+
     // A restart may have been the repair, so a new process starts without a record.
     if register.continues.is_none() && !has_crashed_again(state, session.node) {
         state.health.remove(&session.node);
     }
+
     let added = LiveExtension { grade: state.set_aside(session.node).map(|it| it.grade).unwrap_or_default() };
     let nonce = register.nonce;
     let live = Live { session, nonce, info, registered_index: index, registration, leaving: false, added };
@@ -60,12 +58,43 @@ pub(super) fn register(state: &mut State, index: u64, register: &Register) -> Co
     Ok(Done::Applied(Answer::Done))
 }
 
+/// Fails unless the new session may follow the node's `highest` epoch so far.
+fn check_epoch(register: &Register, highest: Option<Epoch>) -> Result<(), Rejection> {
+    let session = register.session;
+    match (register.continues, highest) {
+        (Some(epoch), Some(highest)) if epoch != highest => Err(Rejection::LaterProcess(highest)),
+        (Some(epoch), None) => Err(Rejection::NoSession(Session { epoch, ..session })),
+        (_, Some(highest)) if session.epoch < highest => {
+            Err(Rejection::LowerEpoch { offered: session.epoch, highest })
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Whether the node is set aside for its crashes, and its last session did not end in a shutdown either.
 fn has_crashed_again(state: &State, node: NodeId) -> bool {
     let is_crashing =
         state.set_aside(node).is_some_and(|it| matches!(it.evidence, Evidence::Crashing { .. }));
     let last = state.node(node).and_then(|it| state.retired(Session { node, epoch: it.highest }));
     is_crashing && last.is_some_and(|last| last.why != RetiredBy::Evicted)
+}
+
+/// Evicts a session.
+pub(super) fn evict(state: &mut State, index: u64, session: Session, why: RetiredBy) -> CommandResult {
+    match state.session_state(session) {
+        SessionState::Registered => {}
+        SessionState::Retired(_) => return Ok(Done::Redundant(Answer::Done)),
+        SessionState::Unknown => return Err(Rejection::NoSession(session)),
+    }
+
+    retire(state, index, session.node, why);
+
+    // A transfer to an evicted node would never complete.
+    let coming: Vec<StreamId> = state.coming(session.node).collect();
+    for stream in coming {
+        state.cancel_transfer(stream);
+    }
+    Ok(Done::Applied(Answer::Done))
 }
 
 /// Ends the registered session of a node.
@@ -76,6 +105,7 @@ fn retire(state: &mut State, index: u64, node: NodeId, why: RetiredBy) {
     let Some(live) = node.live.take() else {
         return;
     };
+
     let session = live.session;
     state.loads.remove(&node.id);
     state.addresses.remove(&node.id);
@@ -97,22 +127,6 @@ fn retire(state: &mut State, index: u64, node: NodeId, why: RetiredBy) {
     });
 }
 
-/// Evicts a session.
-pub(super) fn evict(state: &mut State, index: u64, session: Session, why: RetiredBy) -> CommandResult {
-    match state.session_state(session) {
-        SessionState::Registered => {}
-        SessionState::Retired(_) => return Ok(Done::Redundant(Answer::Done)),
-        SessionState::Unknown => return Err(Rejection::NoSession(session)),
-    }
-    retire(state, index, session.node, why);
-    // A transfer to an evicted node would never complete.
-    let coming: Vec<StreamId> = state.coming(session.node).collect();
-    for stream in coming {
-        state.cancel_transfer(stream);
-    }
-    Ok(Done::Applied(Answer::Done))
-}
-
 impl Apply<'_> {
     /// Affects only the proposer's own session, so that one node's mistake cannot drain another.
     pub(super) fn leave(&mut self) -> CommandResult {
@@ -123,6 +137,7 @@ impl Apply<'_> {
         if live.leaving {
             return Ok(Done::Redundant(Answer::Done));
         }
+
         node.live = Some(Arc::new(Live { leaving: true, ..(**live).clone() }));
         self.state.put_node(node);
         Ok(Done::Applied(Answer::Done))

@@ -28,12 +28,14 @@ impl Apply<'_> {
                 "the content type has more than {MAX_CONTENT_TYPE} bytes"
             )));
         }
+
         if let Some(stream) = self.state.stream_by_name(&create.name) {
             return match same_configuration(self.state, stream, create) {
                 true => Ok(Done::Redundant(Answer::Stream(stream.id))),
                 false => Err(Rejection::NameTaken(stream.id)),
             };
         }
+
         let start = match create.fork {
             Some(fork) => self.fork_start(fork)?,
             None => Position(0),
@@ -46,9 +48,11 @@ impl Apply<'_> {
             }
         }
         self.state.admit_stream(&create.name).map_err(Rejection::QuotaExceeded)?;
+
         if let Some(fork) = create.fork {
             self.state.change_stream(fork.source, |source| source.forks += 1);
         }
+
         let defaults = self.state.defaults_for(&create.name);
         let (expiry, retention) = defaults.complete(create.expiry, create.retention);
         let id = self.state.add_stream(Stream {
@@ -77,6 +81,7 @@ impl Apply<'_> {
         if expiry != create.expiry {
             self.state.default_ttls.insert(id, DefaultTtl);
         }
+
         let close_after = match closing.after {
             CloseAfter::Default if !create.eof => defaults.added.close_after,
             CloseAfter::Default | CloseAfter::Never => None,
@@ -86,6 +91,7 @@ impl Apply<'_> {
         let timer = close_after.map(|seconds| CloseTimer { seconds, renewal, index: self.index });
         let reason = if create.eof { closing.reason } else { None };
         self.state.put_closing(id, Closing { timer, reason });
+
         let run = create.body;
         self.state.add_run(&StreamRun {
             stream: id,
@@ -118,6 +124,7 @@ impl Apply<'_> {
         self.not_open_elsewhere(stream)?;
         let start = stream.start;
         let fork = stream.fork;
+
         if stream.forks > 0 {
             self.state.change_stream(id, |stream| {
                 stream.deleted = true;
@@ -132,6 +139,7 @@ impl Apply<'_> {
             self.release_for_fork(fork, start);
             return Ok(Done::Applied(Answer::Done));
         }
+
         let mut next = Some(id);
         while let Some(stream) = next.take().and_then(|id| self.state.stream(id)).cloned() {
             self.state.remove_stream(stream.id);

@@ -98,6 +98,7 @@ impl Apply<'_> {
                 false => Err(SubscriptionError::Taken.into()),
             };
         }
+
         check_size(new)?;
         self.check_relative(
             new.interest.paths.iter().chain(&new.interest.pattern).chain(&new.interest.never),
@@ -114,11 +115,13 @@ impl Apply<'_> {
             );
             return Err(SubscriptionError::TooLarge(why).into());
         }
+
         let id = self.state.next_subscription;
         let cursors = match self.state.version >= V18 {
             true => self.implicit_cursors(&new.interest, &new.tails),
             false => self.cursors_at_end(&new.interest, &new.tails)?,
         };
+
         self.state.next_subscription = SubscriptionId(id.0 + 1);
         self.state.interests_index = self.index;
         self.state.add_subscription(Subscription {
@@ -354,11 +357,13 @@ impl Apply<'_> {
             return Err(SubscriptionError::NotPullWake.into());
         }
         check_text("the worker's name", worker)?;
+
         let generation = subscription.generation;
         let held = subscription.wake.as_ref().filter(|wake| wake.until_ms > now_ms);
         if let Some(holder) = held.and_then(|wake| wake.holder.clone()) {
             return Err(SubscriptionError::Claimed { holder, generation }.into());
         }
+
         // An unclaimed wake is reused. The wake of a lost worker is replaced.
         let waits = subscription.wake.as_ref().filter(|wake| wake.holder.is_none());
         let woken = match waits.filter(|_| self.first_unread(&subscription, tails).is_some()) {
@@ -371,11 +376,14 @@ impl Apply<'_> {
                 false => redundant(Subscribed::Idle),
             };
         };
+
         let until_ms = now_ms.saturating_add(subscription.lease_ms);
         self.state.change_subscription(id, &[], |subscription| {
             subscription.retry = None;
             if let Some(wake) = &mut subscription.wake {
-                (wake.holder, wake.delivered, wake.until_ms) = (Some(worker.clone()), true, until_ms);
+                wake.holder = Some(worker.clone());
+                wake.delivered = true;
+                wake.until_ms = until_ms;
             }
         });
         applied(woken)
@@ -388,6 +396,7 @@ impl Apply<'_> {
         if wake.id != ack.wake || unclaimed {
             return Err(SubscriptionError::Fenced { generation: subscription.generation }.into());
         }
+
         let mut forward = Vec::new();
         for (id, position) in &ack.acks {
             // A deleted stream may remain for its forks, but has no followers.
@@ -401,18 +410,21 @@ impl Apply<'_> {
                 _ => {}
             }
         }
+
         let streams: Vec<StreamId> = forward.iter().map(|(stream, _)| *stream).collect();
         let until_ms = ack.now_ms.saturating_add(subscription.lease_ms);
         self.state.change_subscription(ack.subscription, &streams, |subscription| {
             forward.iter().for_each(|(stream, position)| subscription.cursors.set(*stream, *position));
             subscription.retry = None;
             if let Some(wake) = &mut subscription.wake {
-                (wake.delivered, wake.until_ms) = (true, until_ms);
+                wake.delivered = true;
+                wake.until_ms = until_ms;
             }
         });
         if !ack.done {
             return applied(Subscribed::Done);
         }
+
         let subscription = self.subscribed(ack.subscription)?;
         let next = self.issue(&subscription, ack.next, &ack.tails, ack.now_ms);
         applied(next.unwrap_or(Subscribed::Idle))

@@ -32,6 +32,7 @@ impl Apply<'_> {
                 false => Err(Rejection::TransferPending(pending.target)),
             };
         }
+
         let from = stream.ownership.last_node();
         match stream.ownership {
             Ownership::Opened(Session { node, .. }) | Ownership::Placed(node) if node == target => {
@@ -46,6 +47,7 @@ impl Apply<'_> {
             }
         }
         self.state.join_group(id, added.group.clone());
+
         let manual = matches!(trigger, Trigger::Manual | Trigger::Forced);
         let by = if manual || added.native { Digest::BUILTIN } else { self.state.active.policy };
         self.record(

@@ -121,6 +121,7 @@ impl State {
             placement.suspended(policy);
             return native(candidates, true, "the policy is suspended after repeated failures");
         }
+
         let settings = self.policy_settings();
         let subject = &mut self.subject(needs, proposer, stream);
         if settings.can_refuse {
@@ -161,6 +162,7 @@ impl State {
             }
             Verdict::Fault(message) => format!("the policy failed: {message}"),
         };
+
         match self.policy_settings().on_failure {
             OnFailure::Fallback => native(candidates, true, &failure),
             OnFailure::Refuse => decision(None, policy, true, &failure),
@@ -260,6 +262,7 @@ impl State {
         if trigger == Trigger::FirstUse {
             context.cause = cause;
         }
+
         let kept = incumbent.map(|node| self.check(placement, stream, node, &context));
         let decision = kept.filter(|decision| decision.node.is_some()).unwrap_or_else(|| {
             // This stream alone leaves a node that is no longer permitted, so it must look for its group.
@@ -320,7 +323,8 @@ impl State {
         trigger: Trigger,
         reason: impl AsRef<str>,
     ) -> Command {
-        let (stream, epoch) = (stream.id, stream.epoch);
+        let epoch = stream.epoch;
+        let stream = stream.id;
         if self.version < V15 {
             return Command::Transfer { stream, epoch, target };
         }

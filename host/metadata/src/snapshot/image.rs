@@ -79,6 +79,7 @@ pub(crate) fn encode(state: &State, out: Vec<u8>) -> Vec<u8> {
             archive_snapshot_ms: state.archive_snapshot_ms,
         },
     };
+
     Encoding::of(state.version).append(&image, out)
 }
 
@@ -123,6 +124,7 @@ fn restore<const FORMAT: u32>(mut state: State, image: OwnedImage<FORMAT>) -> Re
     for (stream, member) in image.added.groups {
         state.groups.insert(stream, member);
     }
+
     for node in image.nodes {
         state.put_node(node);
     }
@@ -130,16 +132,19 @@ fn restore<const FORMAT: u32>(mut state: State, image: OwnedImage<FORMAT>) -> Re
     for retired in image.retired {
         state.put_retired(retired);
     }
+
     state.policies = image.policies.into_iter().map(|policy| (policy.digest, policy)).collect();
     state.audit = image.audit.into_iter().collect();
     state.unlinked = image.unlinked.into_iter().map(|object| (object, ())).collect();
     state.loads = image.loads.into_iter().collect();
+
     for (id, retention) in image.retentions {
         state.put_retention(id, retention);
         state.spill()?;
     }
     state.defaults = image.added.defaults.into_iter().collect();
     state.default_ttls = image.added.default_ttls.into_iter().map(|id| (id, DefaultTtl)).collect();
+
     state.next_subscription = image.next_subscription;
     state.interests_index = image.interests_index;
     for subscription in image.subscriptions {
@@ -148,6 +153,7 @@ fn restore<const FORMAT: u32>(mut state: State, image: OwnedImage<FORMAT>) -> Re
         }
     }
     state.signing_keys = image.signing_keys.into_iter().collect();
+
     state.archive_floor = image.added.archive_floor;
     state.auto_rebalance = image.added.auto_rebalance;
     state.first_v15_stream = image.added.first_v15_stream;
@@ -168,6 +174,7 @@ fn restore<const FORMAT: u32>(mut state: State, image: OwnedImage<FORMAT>) -> Re
     state.erasure = image.added.erasure;
     state.archive_snapshot_ms = image.added.archive_snapshot_ms;
     state.dropping = image.added.dropping.into_iter().map(|id| (id, Dropping)).collect();
+
     for (object, bytes) in image.dead {
         state.set_dead_bytes(object, bytes);
     }

@@ -100,6 +100,7 @@ impl State {
         small.streams = StreamTable::default();
         small.policies = Table::new();
         small.subscriptions = Table::new();
+
         let derived = &self.derived;
         let owned = derived.placed.values().chain(derived.open.values()).flatten();
         let indexed = owned
@@ -107,6 +108,7 @@ impl State {
             .chain(&derived.damaged)
             .chain(derived.leaving.iter().map(|it| &it.1));
         let Totals { unplaced, placed, opened, closed } = derived.totals;
+
         let stored = |subscription: &Arc<Subscription>| StoredSubscription {
             subscription: Subscription { cursors: Cursors::default(), ..Subscription::clone(subscription) },
             first_new: subscription.cursors.first_new,
@@ -117,6 +119,7 @@ impl State {
         if self.version < V20 {
             layers.truncate(V18_LAYERS);
         }
+
         Head {
             index: self.index,
             digests: self.digests(),
@@ -162,18 +165,21 @@ impl State {
             layers.resize(state.layer_tallies().len(), Tally::default());
         }
         state.open_layers(&base, &layers).ok_or_else(|| missing("a table"))?;
+
         state.streams = StreamTable::open(&base, head.streams);
         for id in head.indexed {
             let stream = state.streams.load(id).ok_or_else(|| missing("a stream"))?;
             state.derived.index_ownership(&stream);
             state.index_retention(id);
         }
+
         let [unplaced, placed, opened, closed] = head.ownership;
         state.derived.totals = Totals { unplaced, placed, opened, closed };
         state.derived.runs = head.runs;
         state.derived.referenced = head.added.referenced;
         state.derived.names.long_name_bytes = head.long_name_bytes;
         state.derived.names.aliases = head.aliases.into_iter().collect();
+
         for (id, old, recent) in head.discarded {
             state.discarded.insert(id, Runs::open(&base, id, old, recent));
         }
@@ -187,6 +193,7 @@ impl State {
             let unread = Layer::open(&base, Tag::Unread.of(id), unread);
             state.add_subscription_with(Subscription { cursors, ..subscription }, unread);
         }
+
         state.storage.base = Some(base);
         if state.digests() == head.digests { Ok(state) } else { Err(DecodeError::Digests) }
     }

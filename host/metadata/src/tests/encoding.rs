@@ -61,6 +61,7 @@ fn variant_names_and_positions_are_pinned() {
          PruneSessions ActivateConfigured ShadowConfigured PlaceDecided OpenChecked TransferChecked \
          Advertise SetAutoRebalance Merge Access",
     );
+
     check_variants::<Piece>("Run Checkpoint");
     check_variants::<Outcome>("Applied Redundant Rejected");
     check_variants::<Answer>("Done Stream Owner Placed Opened Policy Refused Subscribed PlacementRefused");
@@ -72,6 +73,7 @@ fn variant_names_and_positions_are_pinned() {
          Subscription PolicyNamed NeedsVersion OutdatedNode NoPin NodeRemoved LastNode StaleDecision \
          RollbackNotAllowed NoToken TokenTaken TooManyTokens",
     );
+
     check_variants::<SessionState>("Unknown Registered Retired");
     check_variants::<Ownership>("Unplaced Placed Opened Closed Refused");
     check_variants::<decision::OnFailure>("Fallback Refuse");
@@ -85,6 +87,7 @@ fn variant_names_and_positions_are_pinned() {
     check_variants::<PolicyChange>(
         "Put Refused Activated Removed Reset Limited RolledBack ShadowBegun ShadowEnded",
     );
+
     check_variants::<Delivery>("Webhook WakeStream");
     check_variants::<Origin>("Node Url");
     check_variants::<crate::access::AccessCommand>("CreateToken RevokeToken AddUrlKey");

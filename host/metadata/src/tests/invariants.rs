@@ -151,6 +151,7 @@ fn check_followers(state: &State) {
     for stream in &streams {
         led.extend(state.followers(&stream.name).map(|follower| (follower.id, stream.id)));
     }
+
     for it in state.subscriptions() {
         assert!(it.id < state.next_subscription);
         let follows = |stream: &Stream| match state.normalizes_names() {
@@ -163,10 +164,12 @@ fn check_followers(state: &State) {
         let mut back: Vec<_> = state.followed(&it.interest).map(|stream| (it.id, stream.id)).collect();
         back.sort();
         assert_eq!(back, expected, "each followed stream is listed once");
+
         assert!(
             it.cursors.iter().all(|(id, _)| expected.contains(&(it.id, id))),
             "no cursor without a stream"
         );
+
         let unread =
             |stream: &&std::borrow::Cow<'_, Stream>| follows(stream) && stream.end > it.acked(stream);
         let unread: Vec<StreamId> = streams.iter().filter(unread).map(|stream| stream.id).collect();
@@ -191,6 +194,7 @@ fn check_stream(state: &State, stream: &Stream) {
     }
     assert!(end == stream.end || stream.start == stream.end, "the last run ends where the stream does");
     assert!(stream.start <= stream.end);
+
     for now_ms in [0, 2_000, 60_000, 1 << 40] {
         let is_overdue =
             !stream.deleted && state.first_kept(stream, state.retention(stream.id), now_ms).is_some();
@@ -198,8 +202,10 @@ fn check_stream(state: &State, stream: &Stream) {
         let is_watched = state.watched_for_trim(StreamId(0)).any(|id| id == stream.id);
         assert!(is_due == is_overdue || (is_overdue && is_watched), "the schedule has every overdue stream");
     }
+
     assert!(stream.id < state.next_stream && stream.offsets < state.next_stream);
     assert!(stream.losses.is_sorted() && stream.losses.iter().all(|(at, _)| *at <= stream.end));
+
     if let Ownership::Opened(session) = stream.ownership {
         let ended = state.retired(session);
         let registered = state.session_state(session) == SessionState::Registered;
@@ -215,6 +221,7 @@ fn check_stream(state: &State, stream: &Stream) {
         assert_ne!(source, target);
         assert!(state.session_of(target).is_some(), "transfer to an unregistered node");
     }
+
     if let Some(fork) = stream.fork {
         let source = state.stream(fork.source).expect("a source is kept while it has forks");
         assert!(fork.at <= source.end);
@@ -262,10 +269,12 @@ pub(crate) fn check_step(before: &State, after: &State) {
             assert!(new.epoch > old.epoch, "every open is a new epoch");
         }
     }
+
     for node in before.nodes() {
         let now = after.node(node.id).expect("nodes are never forgotten");
         assert!(now.highest >= node.highest, "epochs only grow");
     }
+
     for old in before.all_retired() {
         let Some(new) = after.retired(old.session) else {
             assert!(old.recovered && !after.keeps_log(old), "pruned a session that is still needed");
@@ -280,6 +289,7 @@ pub(crate) fn check_step(before: &State, after: &State) {
             assert!(new.trim >= old.trim && new.number >= old.number);
         }
     }
+
     assert!(after.next_subscription >= before.next_subscription, "ids are never used twice");
     for (id, old) in before.subscriptions.map() {
         let Some(new) = after.subscription(*id) else {

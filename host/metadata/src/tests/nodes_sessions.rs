@@ -221,6 +221,7 @@ fn one_of_each(stream: StreamId) -> Vec<Command> {
         Command::ResetPlacement,
         Command::Leave,
     ];
+
     all.extend(subscriptions::one_of_each(SubscriptionId(1)).map(Command::Subscribe));
     all
 }

@@ -32,6 +32,7 @@ fn slots_weight_only_new_placements() {
         let register = Register { info: info(node, slots), ..registration(node, 100) };
         state.apply(node, &Entry::Register(register), &fake);
     }
+
     let mut number = 0;
     let mut place = |state: &mut State, from: u64, to: u64| {
         for n in from..to {
@@ -48,8 +49,10 @@ fn slots_weight_only_new_placements() {
         }
     };
     let counts = |state: &State| [1, 2, 3].map(|node| state.assigned(NodeId(node)).total());
+
     place(&mut state, 0, 600);
     assert_eq!(counts(&state), [400, 100, 100]);
+
     let set = Command::SetNode { node: NodeId(2), slots: Some(4), labels: None, draining: None };
     state.apply_command(1, session(1, 100), 0, &set, &fake);
     assert_eq!(counts(&state), [400, 100, 100]);

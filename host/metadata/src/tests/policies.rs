@@ -36,12 +36,14 @@ fn a_policy_is_put_activated_and_rolled_back() {
     let a = sha256(b"a");
     let b = sha256(b"b");
     assert_eq!(rejected(cluster.propose(one, activate(a))), Rejection::NoPolicy(a));
+
     applied(cluster.propose(one, put("p", b"a")));
     redundant(cluster.propose(one, put("p", b"a")));
     applied(cluster.propose(one, put("p", b"b")));
     assert_eq!(cluster.state.policy_by_name("p").map(|it| it.digest), Some(b));
     applied(cluster.propose(one, put("p", b"a")));
     assert_eq!(cluster.state.policy_by_name("p").map(|it| it.digest), Some(a), "the newest of its name");
+
     assert_eq!(cluster.state.active_policy().policy, Digest::BUILTIN);
     applied(cluster.propose(one, activate(a)));
     applied(cluster.propose(one, activate(b)));
@@ -49,6 +51,7 @@ fn a_policy_is_put_activated_and_rolled_back() {
     redundant(cluster.propose(one, activate(b)));
     let before = [Digest::BUILTIN, a].into();
     assert_eq!(*cluster.state.active_policy(), Active { policy: b, index, before, shadow: None, failing: 0 });
+
     applied(cluster.propose(one, activate(a)));
     assert_eq!(cluster.state.active_policy().previous(), Some(b));
     applied(cluster.propose(one, activate(Digest::BUILTIN)));
@@ -57,6 +60,7 @@ fn a_policy_is_put_activated_and_rolled_back() {
         Digest::BUILTIN,
         "the built-in rule is always available"
     );
+
     let trail: Vec<PolicyChange> = cluster.state.audit().map(|it| it.change).collect();
     let puts = [PolicyChange::Put; 3];
     assert_eq!(trail, [&puts[..], &[PolicyChange::Activated; 4]].concat());

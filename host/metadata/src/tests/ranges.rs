@@ -19,6 +19,7 @@ fn commit_checks_owner_epoch_and_position() {
     let one = session(1, 100);
     let two = session(2, 100);
     let stream = cluster.opened(one, "/s");
+
     let table = [
         (two, stream_run(stream, 1, Some(run(two, 0, 0, 5))), Rejection::NotOpen(two)),
         (
@@ -41,6 +42,7 @@ fn commit_checks_owner_epoch_and_position() {
         assert_eq!(refused(cluster.commit(by, vec![commit], 0)), [(id, why)]);
         assert_eq!(cluster.state.stream(stream).cloned(), before);
     }
+
     assert_eq!(refused(cluster.commit_one(one, stream, 1, run(one, 0, 0, 5))), []);
     assert_eq!(refused(cluster.commit_one(one, stream, 1, run(one, 1, 5, 9))), []);
     assert_eq!(cluster.stream(stream).end, Position(9));
@@ -168,6 +170,7 @@ fn compaction_replaces_exactly_covered_runs() {
     for n in 0..40 {
         applied(cluster.commit_one(one, stream, 1, run(one, n, n * 10, n * 10 + 10)));
     }
+
     let replace = |by, epoch, run| (by, Command::Replace { stream, epoch: StreamEpoch(epoch), run });
     let wrong = Rejection::StreamEpoch { named: StreamEpoch(0), actual: StreamEpoch(1) };
     let table = [
@@ -182,6 +185,7 @@ fn compaction_replaces_exactly_covered_runs() {
     for ((by, command), why) in table {
         assert_eq!(rejected(cluster.propose(by, command)), why);
     }
+
     for (number, from, to) in [(100, 0, 20), (101, 30, 300), (102, 310, 400), (103, 0, 400)] {
         let (by, command) = replace(one, 1, run(one, number, from, to));
         applied(cluster.propose(by, command.clone()));

@@ -21,6 +21,7 @@ fn recovery_closes_evicted_and_keeps_replaced_streams() {
             true => applied(cluster.register(registration(2, 200))),
             false => applied(cluster.evict(one, old)),
         };
+
         let seen = cluster.effective(stream);
         assert_eq!(seen, if replaced { Effective::Placed(NodeId(2)) } else { Effective::Closed(NodeId(2)) });
         assert_eq!(cluster.state.waits_for_recovery(cluster.stream(stream)), Some(old));
@@ -31,6 +32,7 @@ fn recovery_closes_evicted_and_keeps_replaced_streams() {
             true => assert_eq!(redundant(place), Answer::Owner(NodeId(2))),
             false => assert_eq!(rejected(place), Rejection::WaitsForRecovery(old)),
         }
+
         let found = recovered(stream, 1, Some(run(one, 0, 0, 5)));
         applied(cluster.recover(one, old, vec![found], true));
         let it = cluster.stream(stream);

@@ -41,11 +41,13 @@ pub(super) fn changed_by_most_commands() -> Cluster {
     let one = session(1, 100);
     let two = session(2, 100);
     let four = session(4, 200);
+
     let long = trims::long(&mut cluster, four);
     let fork = trims::forked(&mut cluster, four, long, 40, "/near");
     trims::forked(&mut cluster, four, fork, 15, "/nested");
     applied(trims::trim(&mut cluster, one, long, 90));
     applied(trims::trim(&mut cluster, one, fork, 30));
+
     let replace = Command::Replace { stream: long, epoch: StreamEpoch(1), run: run(four, 50, 90, 100) };
     applied(cluster.propose(four, replace));
     let from = Piece::Run(run(four, 0, 0, 10));
@@ -53,17 +55,20 @@ pub(super) fn changed_by_most_commands() -> Cluster {
     applied(cluster.propose(four, Command::Relocate { moved: vec![Moved { stream: long, from, to }] }));
     let retention = Retention { age: Some(60), bytes: None };
     applied(cluster.propose(one, Command::SetRetention { stream: long, retention }));
+
     let [subscribe, _, others @ ..] = subscriptions::one_of_each(cluster.state.next_subscription);
     applied(cluster.propose(one, Command::Subscribe(subscribe)));
     applied(cluster.commit_one(four, long, 1, run(four, 52, 100, 110)));
     for command in others {
         cluster.propose(one, Command::Subscribe(command));
     }
+
     let moving = cluster.state.stream_by_name("/moving").expect("it is there").id;
     let found = Recovered { damaged: true, ..recovered(moving, 1, Some(run(one, 60, 9, 12))) };
     applied(cluster.recover(one, session(3, 100), vec![found], true));
     let accept = Command::AcceptLoss { stream: moving, epoch: StreamEpoch(1), now_ms: 9_500 };
     applied(cluster.propose(one, accept));
+
     applied(cluster.close(four, long, 1, 110));
     applied(cluster.transfer(one, long, 1, 2));
     placed(cluster.place(one, fork));
@@ -71,10 +76,12 @@ pub(super) fn changed_by_most_commands() -> Cluster {
     applied(cluster.propose(two, Command::Report { load: Load { open: 3, ..Load::default() } }));
     let objects = cluster.state.unlinked().take(2).collect();
     applied(cluster.propose(one, Command::Forget { objects }));
+
     let policy = sha256(&[7; 1000]);
     let index = cluster.state.active_policy().index;
     applied(cluster.propose(one, Command::LimitFaults { policy, faults: Some(5) }));
     applied(cluster.propose(one, Command::RollBackPolicy { policy, index, faults: 6 }));
+
     applied(cluster.propose(one, Command::KeepLog { session: session(4, 100) }));
     applied(cluster.propose(one, Command::Disown { session: session(4, 100) }));
     applied(cluster.entry(&Entry::Silent(two)).remove(0));

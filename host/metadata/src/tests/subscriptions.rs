@@ -83,6 +83,7 @@ pub(super) fn any(state: &State, (_, kind, which, x, y): (u8, u8, u8, u8, u8)) -
         .map(|it| (it.id, Position(it.end.0 + u64::from(y % 3))))
         .collect();
     let wake = u128::from(x) << 8 | u128::from(y);
+
     match kind % 10 {
         0 | 1 => {
             let pattern = [None, Some("*"), Some("**"), Some("1")][usize::from(x % 4)];
@@ -260,6 +261,7 @@ fn claims_are_exclusive_and_fence_lost_workers() {
         tails,
         now_ms,
     };
+
     assert_eq!(cluster.subscribe(ONE, claim("x", 1, vec![], 1)), Ok(Subscribed::Idle));
     assert_eq!(cluster.wake(ONE, s, tail(stream, 5), 10), woken(1, 10));
     let early = ack(s, 1, 10, &[], true, 11);
@@ -267,6 +269,7 @@ fn claims_are_exclusive_and_fence_lost_workers() {
         cluster.subscribe(ONE, Subscribe::Ack(early)),
         Err(SubscriptionError::Fenced { generation: 1 })
     );
+
     assert_eq!(
         cluster.subscribe(ONE, claim("x", 2, tail(stream, 5), 20)),
         Ok(woken(1, 10)),
@@ -274,8 +277,10 @@ fn claims_are_exclusive_and_fence_lost_workers() {
     );
     let busy = SubscriptionError::Claimed { holder: "x".into(), generation: 1 };
     assert_eq!(cluster.subscribe(TWO, claim("y", 3, tail(stream, 5), 21)), Err(busy));
+
     let beat = ack(s, 1, 10, &[(stream, 3)], false, 900);
     assert_eq!(cluster.subscribe(TWO, Subscribe::Ack(beat)), Ok(Subscribed::Done));
+
     let over = 900 + LEASE;
     assert_eq!(
         cluster.subscribe(TWO, claim("y", 4, tail(stream, 5), over)),
@@ -288,6 +293,7 @@ fn claims_are_exclusive_and_fence_lost_workers() {
         Err(SubscriptionError::Fenced { generation: 2 })
     );
     assert_eq!(cluster.acked(s, stream), 3);
+
     // A release: done, without acknowledging anything.
     let release = Ack { tails: tail(stream, 5), ..ack(s, 2, 4, &[], true, over + 1) };
     assert_eq!(cluster.subscribe(ONE, Subscribe::Ack(release)), Ok(woken(3, 5)));
@@ -380,19 +386,23 @@ fn links_are_independent_of_the_pattern() {
         let paths = paths.iter().map(|path| Arc::from(*path)).collect();
         Subscribe::Link { subscription: s, paths, tails: vec![] }
     };
+
     assert_eq!(cluster.subscribe(ONE, link(&["b", "e/a"])), Ok(Subscribed::Done));
     assert_eq!((cluster.acked(s, a), cluster.acked(s, b)), (5, 5));
     applied(cluster.commit_one(ONE, b, 1, run(ONE, 9, 5, 6)));
     redundant(cluster.propose(ONE, Command::Subscribe(link(&["b"]))));
     assert_eq!(cluster.state.unread(s).map(|stream| stream.id).collect::<Vec<_>>(), [b]);
+
     for path in ["b", "e/a", "nowhere"] {
         let unlink = Subscribe::Unlink { subscription: s, path: path.into() };
         assert_eq!(cluster.subscribe(ONE, unlink), Ok(Subscribed::Done));
     }
     assert_eq!(cluster.state.unread(s).count(), 0);
     assert_eq!(cluster.acked(s, a), 5, "the pattern still matches it");
+
     let later = cluster.create_as(ONE, CreateStream { body: Some(run(ONE, 20, 0, 2)), ..create("/later") });
     assert_eq!(cluster.state.unread(s).map(|stream| stream.id).collect::<Vec<_>>(), [later]);
+
     assert_eq!(cluster.subscribe(ONE, Subscribe::Delete { subscription: s }), Ok(Subscribed::Done));
     assert_eq!(
         cluster.subscribe(ONE, Subscribe::Delete { subscription: s }),

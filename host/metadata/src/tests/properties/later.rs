@@ -28,9 +28,11 @@ impl Writer {
         let prefix = ["", "/1", "/2"][usize::from(y % 3)].to_owned();
         let retired: Vec<Session> = state.all_retired().map(|it| it.session).collect();
         let active = state.active_policy().index;
+
         if let Some(stream) = state.with_runs_to_drop().next().filter(|_| x % 2 == 0) {
             return Command::DropRuns { stream };
         }
+
         match (kind - FIRST_KIND) % 20 {
             0 => Command::PruneArchive(ArchiveFloor { segment: x.into(), rebase_at: y.into() }),
             1 | 2 => Command::Pin(pin(state, x, y)),

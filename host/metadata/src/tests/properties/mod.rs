@@ -80,12 +80,14 @@ impl Writer {
         let known = state.stream(stream).cloned();
         let epoch = StreamEpoch(known.as_ref().map_or(0, |it| it.epoch.0) + u64::from(x % 16 == 15));
         let end = known.as_ref().map_or(Position(0), |it| it.end);
+
         let node = NodeId(u64::from(y) % (NODES + 1) + u64::from(y % 5 != 0));
         let ended: Vec<Session> = state.unrecovered().map(|it| it.session).collect();
         let ended = ended.get(usize::from(y) % ended.len().max(1)).copied().unwrap_or(by);
         let active = state.active_policy();
         let policies: Vec<Digest> = state.policies().map(|policy| policy.digest).collect();
         let policy = policies.get(usize::from(y) % policies.len().max(1)).copied().unwrap_or(sha256(b"none"));
+
         if state.version() >= version::V15 {
             match (kind % 40, &known) {
                 _ if kind >= later::FIRST_KIND => {
@@ -102,6 +104,7 @@ impl Writer {
                 _ => {}
             }
         }
+
         match kind % 40 {
             0..=4 => self.create(cluster, by, which, x, y),
             5..=7 => Command::Place { stream },
@@ -258,6 +261,7 @@ impl Writer {
             cluster.register(register);
             return;
         }
+
         let by = self.proposer(cluster, who);
         let mut first = self.command(cluster, by, step);
         if cluster.state.version() >= version::V20 && (x ^ y) % 2 == 0 {
@@ -278,6 +282,7 @@ impl Writer {
         if kind % 3 == 0 {
             commands.push(Command::Subscribe(subscriptions::any(&cluster.state, step)));
         }
+
         for command in &commands {
             let mut copy = cluster.state.clone();
             let outcome = copy.apply_command(cluster.index + 1, by, 0, command, &cluster.placement);
@@ -289,6 +294,7 @@ impl Writer {
                 );
             }
         }
+
         let number = cluster.numbers.get(&by).map_or(1, |number| number + 1);
         let entry = Entry::Batch(Batch { session: by, number, at_ms: 0, commands: commands.clone() });
         let kinds: Vec<&str> = commands.iter().map(kind_of).collect();
@@ -298,6 +304,7 @@ impl Writer {
             *self.applied.entry(kind).or_default() += 1;
         }
         self.entries.push(entry.clone());
+
         if y % 4 == 0 && cluster.state.session_state(by) == SessionState::Registered {
             let digests = cluster.state.digests();
             let again = cluster.entry(&entry);
