@@ -276,8 +276,10 @@ impl ArchiveSource {
         let mut requested = core.archive.requested.subscribe();
         let mut views = core.published.subscribe();
         let mut deferred = core.archive.deferred.subscribe();
+
         loop {
-            let (archived, applied) = (*core.archive.archived.borrow(), *views.borrow_and_update());
+            let archived = *core.archive.archived.borrow();
+            let applied = *views.borrow_and_update();
             let mut target = *requested.borrow_and_update();
             if has_wal(core) {
                 // Followers do this too. They learn how far the archive is, which keeps their recent segments short.
@@ -288,6 +290,7 @@ impl ArchiveSource {
             if core.is_leader() && applied > archived + MAX_UNARCHIVED_ENTRIES {
                 target = applied;
             }
+
             deferred.mark_unchanged();
             let mut delay = None;
             match backlog(core) {
@@ -295,10 +298,12 @@ impl ArchiveSource {
                 Some((_, age)) => delay = Some(core.env.clock.sleep(LAZY_DELAY - age)),
                 None => {}
             }
+
             let target = target.min(applied);
             if target > archived && core.published.view().version() >= V15 {
                 return target;
             }
+
             // The senders live in `core`, so no call fails.
             tokio::select! {
                 biased;

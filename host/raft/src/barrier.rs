@@ -103,10 +103,12 @@ async fn run(
                 _ = stop.wait_for(|stop| *stop) => return,
             }
         }
+
         // Only callers that queued before the request is sent may use its result.
         while let Ok(waiter) = queue.try_recv() {
             waiting.push(waiter);
         }
+
         count(&core.counters.barrier_rounds);
         match core.env.timeout(REQUEST_TIMEOUT, read_index(&core)).await {
             Some(ReadIndexResponse::Index { index, state }) => {

@@ -208,6 +208,7 @@ impl Metadata {
         let core = &self.core;
         core.book_file.learn([core.my_peer()]).await;
         routes::register(core);
+
         spawn_critical("peer-listener", core.transport.serve(listener, core.stop.subscribe()));
         spawn_critical("raft-monitor", watch_raft(core.clone()));
         spawn_critical("raft-heartbeat", timing::heartbeat_loop(core.clone()));
@@ -216,6 +217,7 @@ impl Metadata {
         spawn_critical("log-purge", purge::run(core.clone(), has_archive));
         spawn_critical("stream-cache", cache::run(core.clone(), flushed));
         spawn_critical("catch-up", catch_up(core.clone()));
+
         let bootstraps = bootstrapped && !core.lagging.load(Ordering::Relaxed);
         if bootstraps && pristine {
             // The first flush stamps the log with this version.
@@ -229,11 +231,13 @@ impl Metadata {
                 None => error,
             })?;
         }
+
         spawn_critical("address-announcer", hello::announce_loop(core.clone()));
         spawn_critical("membership", membership::reconcile_loop(core.clone()));
         spawn_critical("lease", self.lease.clone().renew_loop(self.proposer.clone()));
         spawn_critical("quorum-monitor", quorum::monitor(core.clone()));
         spawn_critical("liveness", liveness::watch(core.clone()));
+
         if core.settings.single_node {
             if core.settings.is_restored && core.behind().is_none() {
                 // The only voter need not wait for an election timeout.
@@ -245,6 +249,7 @@ impl Metadata {
             }
             spawn_critical("single-node", single_node::watch(core.clone()));
         }
+
         if core.settings.probe {
             spawn_critical("health", health::run(core.clone(), self.proposer.clone()));
         }
@@ -260,6 +265,7 @@ impl Metadata {
         if core.settings.join.is_empty() && core.transport.book().all().len() <= 1 {
             return Err(StartError::NothingToJoin);
         }
+
         let last_error = Mutex::new("no peer responded".to_owned());
         let joining = async {
             let mut rounds = 0;
@@ -279,6 +285,7 @@ impl Metadata {
                 if let Some(why) = round.last_error(&core.address) {
                     *last_error.lock() = why;
                 }
+
                 // Any message from a leader proves membership. The membership entry itself arrives after the
                 // whole earlier log, which can take long.
                 let arrived = async {
@@ -290,12 +297,14 @@ impl Metadata {
                 if core.env.timeout(timeout, arrived).await.is_some() {
                     return Ok(());
                 }
+
                 if core.env.clock.monotonic() >= next_warning {
                     next_warning = core.env.clock.monotonic() + JOIN_WARNING_INTERVAL;
                     tracing::warn!("cannot join the cluster yet: {}", last_error.lock());
                 }
             }
         };
+
         let timeout = if core.settings.single_node { TAKEOVER_TIMEOUT } else { core.settings.join_deadline };
         let mut fatal = core.fatal.subscribe();
         tokio::select! {

@@ -24,6 +24,7 @@ pub(crate) async fn run(core: Arc<Core>, has_archive: bool) {
     let mut stop = core.stop.subscribe();
     let mut deleted = 0;
     let mut requested = 0;
+
     loop {
         let covered = index(metrics.borrow_watched().snapshot);
         let applied = core.published.applied();
@@ -34,6 +35,7 @@ pub(crate) async fn run(core: Arc<Core>, has_archive: bool) {
                 tracing::debug!(%error, "failed to trigger a snapshot for log compaction");
             }
         }
+
         let mut upto = purge_point(&metrics.borrow_watched(), &core);
         let is_held = has_archive && upto > *archived.borrow_and_update() && keeps_unarchived(&core);
         if is_held {
@@ -41,6 +43,7 @@ pub(crate) async fn run(core: Arc<Core>, has_archive: bool) {
             let overdue = core.log.beyond(covered, core.settings.snapshot_bytes);
             upto = limit(Some(*archived.borrow()), upto, overdue);
         }
+
         if upto > deleted {
             if let Err(error) = core.raft.trigger().purge_log(upto).await {
                 tracing::debug!(%error, "log compaction stopped");
@@ -48,6 +51,7 @@ pub(crate) async fn run(core: Arc<Core>, has_archive: bool) {
             }
             deleted = upto;
         }
+
         tokio::select! {
             biased;
             _ = stop.wait_for(|stop| *stop) => return,

@@ -96,6 +96,7 @@ pub(crate) async fn monitor(core: Arc<Core>) {
             }
         }
     };
+
     let watch = async {
         let mut warn_at = core.env.clock.monotonic() + LAST_RESORT_DELAY;
         loop {
@@ -110,6 +111,7 @@ pub(crate) async fn monitor(core: Arc<Core>) {
             warn_at = now + LAST_RESORT_DELAY;
         }
     };
+
     tokio::select! {
         biased;
         _ = stop.wait_for(|stop| *stop) => {}

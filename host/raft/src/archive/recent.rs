@@ -34,7 +34,8 @@ impl RecentSource {
             let after = *restorable.borrow();
             let target = *wanted.wait_for(|wanted| *wanted > after).await.ok()?;
             core.published.wait_applied(target).await;
-            let (after, view) = (*restorable.borrow(), core.published.view());
+            let after = *restorable.borrow();
+            let view = core.published.view();
             if view.session_of(self.session.node) != Some(self.session) {
                 return None;
             }

@@ -58,7 +58,8 @@ impl Served {
 
     /// The served or the current snapshot, if it is wanted.
     fn find(core: &Core, is_wanted: impl Fn(&Snapshot) -> bool) -> Option<Snapshot> {
-        let (mut served, current) = (core.served.0.lock(), core.snapshots.current()?);
+        let mut served = core.served.0.lock();
+        let current = core.snapshots.current()?;
         // A repair since then has replaced the state that it was taken from.
         let earlier =
             served.as_ref().map(|(it, _)| it.clone()).filter(|it| it.generation == current.generation);
@@ -86,6 +87,7 @@ impl StateClient {
         let mut candidates: Vec<u64> =
             responses.iter().filter(|(_, response)| reaches(response)).map(|(member, _)| *member).collect();
         candidates.sort_by_key(|member| !sources.contains(member));
+
         let mut last_error = format!("no peer can provide the state at index {min_index}");
         for member in candidates {
             match self.fetch_from(snapshots, member, members, min_index).await {
@@ -147,6 +149,7 @@ impl StateClient {
         let create = move || disk.open(&path, true).and_then(|file| disk.remove(&path).map(|()| file));
         let file: Arc<dyn DiskFile> =
             self.env.blocking(create).await.map_err(|error| FetchError::Local(error.to_string()))?.into();
+
         let mut request = SnapshotChunkRequest { min_index, of: None, offset: 0 };
         loop {
             let timeout = if request.of.is_some() { CHUNK_TIMEOUT } else { BUILD_TIMEOUT };
@@ -160,6 +163,7 @@ impl StateClient {
             let response = call.await.map_err(|error| error.to_string())?;
             let chunk =
                 wire::read_message::<Result<SnapshotChunk, String>>(&response).map_err(String::from)??;
+
             let target = file.clone();
             let offset = request.offset;
             let data = chunk.data.clone();
@@ -167,6 +171,7 @@ impl StateClient {
                 .blocking(move || target.write_at(offset, &data))
                 .await
                 .map_err(|error| FetchError::Local(space::explain(error, chunk.len)))?;
+
             request.offset += chunk.data.len() as u64;
             request.of = Some(chunk.meta);
             if request.offset >= chunk.len {

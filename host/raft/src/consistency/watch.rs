@@ -49,6 +49,7 @@ pub(crate) async fn watch(core: Arc<Core>, proposer: Proposer) {
             None => compare(&core).await,
         };
         reset_placement(&core, &proposer).await;
+
         let again = match comparison {
             Comparison::Consistent => Duration::MAX,
             Comparison::Incomplete => core.settings.evict_after,
@@ -85,6 +86,7 @@ async fn compare_with_voters(core: &Core) -> Option<Comparison> {
     if members.voters.len() == members.all.len() {
         return None;
     }
+
     let mut silent =
         BTreeSet::from_iter(members.others(core.me.member).filter(|it| members.voters.contains(it)));
     let voters = silent.len();
@@ -99,6 +101,7 @@ async fn compare_with_voters(core: &Core) -> Option<Comparison> {
     if silent.len() == voters {
         return None;
     }
+
     count(&core.counters.state_comparisons);
     let comparison = if silent.is_empty() { Comparison::Consistent } else { Comparison::Incomplete };
     core.consistency.known.lock().unresponsive = silent;
@@ -111,9 +114,11 @@ pub(super) async fn compare(core: &Arc<Core>) -> Comparison {
         return Comparison::Diverged;
     }
     let Some((index, own)) = core.published.recent.newest() else { return Comparison::Incomplete };
+
     let members = core.members();
     let responses = core.peers.collect_digests(&members, DigestRequest::new(index, Some(own))).await;
     count(&core.counters.state_comparisons);
+
     let me = core.me.member;
     let now = core.env.clock.monotonic();
     let (fencing, placement, differs, unresponsive, kept) = {
@@ -128,6 +133,7 @@ pub(super) async fn compare(core: &Arc<Core>) -> Comparison {
         if placement == Verdict::Unsettled {
             known.unsettled.get_or_insert(now);
         }
+
         let after = differing(&known);
         if !after.is_subset(&before) {
             count(&core.counters.state_differences);
@@ -138,6 +144,7 @@ pub(super) async fn compare(core: &Arc<Core>) -> Comparison {
         }
         (fencing, placement, !after.is_empty(), !known.unresponsive.is_empty(), known.kept)
     };
+
     match (fencing, placement) {
         (Verdict::Differs(majority), _) => {
             stop_diverged(core, index, majority).await;

@@ -37,6 +37,7 @@ pub(crate) async fn run(core: Arc<Core>, proposer: Proposer) {
     let mut announced = Vec::new();
     let mut disk = DiskWatch::default();
     let mut tick = core.env.clock.sleep(TICK);
+
     loop {
         tokio::select! {
             biased;
@@ -56,6 +57,7 @@ pub(crate) async fn run(core: Arc<Core>, proposer: Proposer) {
         if !super::is_enabled(&core) {
             continue;
         }
+
         let session = *proposer.session().borrow();
         let due = update_links(&core, session, &mut announced);
         probes.extend(due.into_iter().map(|probe| probe.send(&core)));
@@ -73,13 +75,16 @@ fn update_links(core: &Core, me: Option<Session>, announced: &mut Vec<(Session, 
     state.session = me;
     state.sever_lost_peers(core, &view, leader);
     state.follow(core, &view);
+
     let outages: Vec<_> = state.outages().map(|(session, outage)| (session, outage.is_refused)).collect();
     core.health.has_failures.store(!outages.is_empty(), Relaxed);
+
     let routine = PROBE_INTERVAL * u32::try_from(state.links.len().max(2)).unwrap_or(u32::MAX);
     let heartbeat_limit = |sender: Option<Session>| match sender.and_then(|sender| view.lease_bound(sender)) {
         Some(_) => MISSED_FAST_HEARTBEAT,
         None => MISSED_HEARTBEAT,
     };
+
     let mut due = Vec::new();
     for (&session, link) in &mut state.links {
         let member = link.peer.member;
@@ -100,6 +105,7 @@ fn update_links(core: &Core, me: Option<Session>, announced: &mut Vec<(Session, 
             timeout,
         }));
     }
+
     *announced = outages;
     due
 }

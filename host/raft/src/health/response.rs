@@ -47,12 +47,14 @@ impl Response {
             self.judge = Judge::default();
             return;
         };
+
         let limit = core.settings.raft_heartbeat * CONFIRMATION_INTERVALS;
         let may_act = (leader.alone || leader.quorum_acked.is_some_and(|age| age < limit))
             && core.consistency.status() == ConsistencyStatus::Sound;
         let verdict =
             gather(core, &self.crashes).map(|facts| self.judge.step(&facts, now, core.settings.set_aside));
         let verdict = verdict.unwrap_or_default();
+
         // A sole voter has no successor, so it must go on evicting.
         let is_suspect = verdict.is_leader_suspect && !leader.alone;
         let condemned = if may_act { verdict.condemned } else { BTreeSet::new() };
@@ -60,11 +62,13 @@ impl Response {
         if !may_act {
             return;
         }
+
         if let Some(change) = verdict.change
             && self.change.as_ref().is_none_or(JoinHandle::is_finished)
         {
             self.change = Some(tokio::spawn(set_health(core.clone(), self.proposer.clone(), change)));
         }
+
         // Every create waits for the leader's store writes.
         let is_unfit =
             core.published.view().set_aside(core.me.node).is_some_and(|it| it.grade == Grade::Unfit);

@@ -119,6 +119,7 @@ impl Leader {
         if leader.term != term.number {
             return Err("the leader was only just elected");
         }
+
         let evict_after = eviction_timeout(&core.published.view(), heartbeat.session);
         let length = lease_length(evict_after.ok_or("the session is not registered")?);
         let fails = heartbeat.store_fails_ms.map(Duration::from_millis);
@@ -126,9 +127,11 @@ impl Leader {
         if term.condemned.contains(&heartbeat.session) {
             return Err("this node cannot serve its streams");
         }
+
         // Record the heartbeat even if the lease is denied: a lost quorum is not the session's fault. No
         // lease is granted without this record.
         term.ledger.record(heartbeat.session);
+
         if core.consistency.status() != ConsistencyStatus::Sound {
             return Err("metadata state has diverged");
         }
@@ -143,6 +146,7 @@ impl Leader {
         if !term.is_confirmed(&leader, &now, length) {
             return Err(NO_QUORUM);
         }
+
         // Check again against the latest view.
         if eviction_timeout(&core.published.view(), heartbeat.session).is_none() {
             return Err("the session is not registered");
@@ -150,6 +154,7 @@ impl Leader {
         if term.evicting.contains(&heartbeat.session) {
             return Err("the session is being evicted");
         }
+
         // Raft's clock does not count a suspend.
         let age =
             leader.quorum_acked.filter(|_| !leader.alone).map(|age| age + term.tick.suspended_for(&now));
@@ -172,6 +177,7 @@ impl Leader {
             *self.clocks.lock() = Clocks::default();
             return None;
         };
+
         let now = Moment::now(&core.env);
         if term.as_ref().is_none_or(|term| term.number != leader.term) {
             *term = Some(Term {
@@ -187,6 +193,7 @@ impl Leader {
             });
         }
         let term = term.as_mut()?;
+
         let view = core.published.view();
         // A session with a shorter timeout may have registered meanwhile.
         let shortest = shortest(core, &view);
@@ -194,6 +201,7 @@ impl Leader {
         if term.tick.suspended_for(&now) > MAX_SUSPEND {
             term.resumed = now.monotonic();
         }
+
         // A tick counts as one interval however long it took. Lateness protects sessions whose heartbeats the
         // leader could not process, and a brief stall should not restart the count. It is measured against
         // the leader's own eviction timeout, not the shortest one.
@@ -202,6 +210,7 @@ impl Leader {
             count(&core.counters.ticks_late);
         }
         term.tick = now;
+
         let registered: BTreeMap<Session, Duration> =
             view.sessions().map(|live| (live.session, live.info.evict_after)).collect();
         term.stores.retain(|session, _| registered.contains_key(session));
@@ -213,6 +222,7 @@ impl Leader {
             term.ledger.tick(Tick::Unconfirmed, interval, registered);
             return None;
         }
+
         term.ledger.tick(if late { Tick::Late } else { Tick::OnTime }, interval, registered);
         let due = term.ledger.due();
         let due: Vec<Session> = due

@@ -138,6 +138,7 @@ impl Lease {
         let mut stop = self.core.stop.subscribe();
         let mut quorum = self.core.env.clock.monotonic();
         let mut warned = false;
+
         loop {
             let session = *sessions.borrow_and_update();
             let leader = self.core.leader();
@@ -146,6 +147,7 @@ impl Lease {
             {
                 proposer.ended(session, by);
             }
+
             let now = self.core.env.clock.monotonic();
             if self.core.has_quorum() {
                 quorum = now;
@@ -160,6 +162,7 @@ impl Lease {
                     "quorum lost: streams cannot be created, placed or transferred; open streams continue"
                 );
             }
+
             let is_bounded = self.held.lock().bound.is_some();
             let interval = if is_bounded { bound::HEARTBEAT_INTERVAL } else { interval };
             let pause =
@@ -210,6 +213,7 @@ impl Lease {
             let renewal = self.request(leader, heartbeat, interval * 2).await;
             renewal.unwrap_or_else(|why| HeartbeatResponse::Denied { why, ahead: None }.into())
         };
+
         if let Some(report) = report {
             self.core.health.receive(report);
         }
@@ -218,6 +222,7 @@ impl Lease {
         {
             self.compare(*ahead, sent);
         }
+
         match response {
             HeartbeatResponse::Granted { length, try_store, .. } => {
                 self.try_store.store(try_store, Ordering::Relaxed);

@@ -85,45 +85,6 @@ struct Memory {
 /// An entry with the length of its row.
 type SizedEntry = (Entry, usize);
 
-impl Memory {
-    fn insert(&mut self, entry: Entry, size: usize) {
-        let id = entry.log_id();
-        self.last = Some(id);
-        self.sizes.push(id.index, size);
-        self.bytes += size;
-        if let Some((_, old)) = self.entries.insert(id.index, (entry, size)) {
-            self.bytes -= old;
-        }
-    }
-
-    fn flushed(&mut self, index: u64) {
-        self.flushed = self.flushed.max(index);
-        while (self.entries.len() > RECENT_ENTRIES || self.bytes > RECENT_BYTES)
-            && let Some(oldest) = self.entries.first_entry()
-            && *oldest.key() <= self.flushed
-        {
-            self.bytes -= oldest.remove().1;
-        }
-    }
-
-    fn keep(&mut self, range: impl RangeBounds<u64>) {
-        self.entries.retain(|index, _| range.contains(index));
-        self.bytes = self.entries.values().map(|(_, size)| size).sum();
-    }
-
-    fn first(&self) -> u64 {
-        self.purged.map_or(0, |id| id.index + 1)
-    }
-
-    fn end(&self) -> u64 {
-        self.last.map_or(0, |id| id.index + 1)
-    }
-}
-
-fn index_of(id: Option<LogId>) -> u64 {
-    id.map_or(0, |id| id.index)
-}
-
 impl LogStore {
     /// Opens the log of a data directory. Blocks, and needs a runtime context.
     pub(crate) fn open(
@@ -142,6 +103,7 @@ impl LogStore {
             counters,
             fatal,
         });
+
         let (queue, receiver) = mpsc::channel(QUEUE_CAPACITY);
         spawn_critical("log-writer", writer::run(shared.clone(), receiver));
         Ok(LogStore { shared, queue })
@@ -183,7 +145,7 @@ impl LogStore {
         self.shared.version.raise(version);
         let (done, written) = oneshot::channel();
         self.send(Write::Stamp { done }).await?;
-        written.await.map_err(|_| io::Error::other("raft log writer has stopped"))?
+        written.await.map_err(|_| writer_stopped())?
     }
 
     pub(crate) fn activity(&self) -> Activity {
@@ -213,10 +175,10 @@ impl LogStore {
 
     /// Waits for queue space, so that a slow disk applies backpressure to Raft.
     async fn send(&self, write: Write) -> io::Result<()> {
-        self.queue.send(write).await.map_err(|_| io::Error::other("raft log writer has stopped"))
+        self.queue.send(write).await.map_err(|_| writer_stopped())
     }
 
-    async fn read(&self, range: std::ops::Range<u64>, limit: usize) -> io::Result<Vec<SizedEntry>> {
+    async fn read(&self, range: Range<u64>, limit: usize) -> io::Result<Vec<SizedEntry>> {
         headwater_env::fail_point!("raft.log.read", {
             return Err(io::Error::other("fail point raft.log.read"));
         });
@@ -226,6 +188,7 @@ impl LogStore {
             if range.is_empty() {
                 return Ok(Vec::new());
             }
+
             let mut found: BTreeMap<u64, SizedEntry> =
                 memory.entries.range(range.clone()).map(|(index, sized)| (*index, sized.clone())).collect();
             // Memory holds the newest entries, so only a prefix can be missing.
@@ -235,6 +198,7 @@ impl LogStore {
             }
             (found, missing)
         };
+
         let mut entries = Vec::new();
         if !missing.is_empty() {
             let shared = self.shared.clone();
@@ -245,40 +209,87 @@ impl LogStore {
     }
 }
 
-impl Shared {
-    fn load(&self, range: std::ops::Range<u64>, limit: usize) -> io::Result<Vec<SizedEntry>> {
-        let other = |e: &dyn std::fmt::Display| io::Error::other(format!("raft log: {e}"));
-        let db = self.db.lock().clone().ok_or_else(|| io::Error::other("the log is closed"))?;
-        let transaction = db.begin_read().map_err(|e| other(&e))?;
-        let table = transaction.open_table(format::LOG).map_err(|e| other(&e))?;
-        let mut entries = Vec::new();
-        let mut bytes = 0;
-        for row in table.range(range).map_err(|e| other(&e))? {
-            let (index, value) = row.map_err(|e| other(&e))?;
-            let size = value.value().len();
-            bytes += size;
-            if bytes > limit && !entries.is_empty() {
-                break;
-            }
-            let entry = open::decode(index.value(), value.value()).map_err(|why| other(&why))?;
-            entries.push((entry, size));
-        }
-        Ok(entries)
-    }
-}
+impl RaftLogStorage<Config> for LogStore {
+    type LogReader = LogStore;
 
-fn to_range(range: &impl RangeBounds<u64>) -> Range<u64> {
-    let start = match range.start_bound() {
-        Bound::Included(start) => *start,
-        Bound::Excluded(start) => start + 1,
-        Bound::Unbounded => 0,
-    };
-    let end = match range.end_bound() {
-        Bound::Included(end) => end + 1,
-        Bound::Excluded(end) => *end,
-        Bound::Unbounded => u64::MAX,
-    };
-    start..end
+    async fn get_log_state(&mut self) -> io::Result<LogState<Config>> {
+        let memory = self.shared.memory.lock();
+        Ok(LogState { last_purged_log_id: memory.purged, last_log_id: memory.last })
+    }
+
+    async fn get_log_reader(&mut self) -> LogStore {
+        self.clone()
+    }
+
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        let (done, written) = oneshot::channel();
+        self.send(Write::Vote { vote: *vote, done }).await?;
+        written.await.map_err(|_| writer_stopped())??;
+        self.shared.memory.lock().vote = Some(*vote);
+        Ok(())
+    }
+
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+        // Written with the next flush. Losing it only causes a replay.
+        self.shared.memory.lock().committed = committed;
+        Ok(())
+    }
+
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
+        Ok(self.shared.memory.lock().committed)
+    }
+
+    async fn append<I>(&mut self, entries: I, flushed: IOFlushed<Config>) -> io::Result<()>
+    where
+        I: IntoIterator<Item = Entry> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let mut rows = Vec::new();
+        {
+            let mut memory = self.shared.memory.lock();
+            for entry in entries {
+                let id = entry.log_id();
+                let row = format::encode_entry(self.shared.version.current(), &entry);
+                memory.insert(entry, row.len());
+                rows.push((id.index, row));
+            }
+        }
+        self.send(Write::Append { rows, flushed }).await
+    }
+
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        let from = last.map_or(0, |id| id.index + 1);
+        {
+            let mut memory = self.shared.memory.lock();
+            memory.keep(..from);
+            memory.sizes.truncate(from);
+            memory.last = last.or(memory.purged);
+        }
+
+        let (done, written) = oneshot::channel();
+        self.send(Write::Truncate { from, done }).await?;
+        written.await.map_err(|_| writer_stopped())??;
+
+        // Only after the write: the last append may have been flushed just before its truncation.
+        let mut memory = self.shared.memory.lock();
+        memory.flushed = memory.flushed.min(from.saturating_sub(1));
+        Ok(())
+    }
+
+    async fn purge(&mut self, upto: LogId) -> io::Result<()> {
+        {
+            let mut memory = self.shared.memory.lock();
+            memory.keep(upto.index + 1..);
+            memory.sizes.purge(upto.index);
+            memory.purged = Some(upto);
+            if memory.last < Some(upto) {
+                memory.last = Some(upto);
+            }
+        }
+
+        count(&self.shared.counters.log_purges);
+        self.send(Write::Purge { upto }).await
+    }
 }
 
 impl RaftLogReader<Config> for LogStore {
@@ -320,84 +331,80 @@ impl RaftLogReader<Config> for LogStore {
     }
 }
 
-impl RaftLogStorage<Config> for LogStore {
-    type LogReader = LogStore;
+impl Shared {
+    fn load(&self, range: Range<u64>, limit: usize) -> io::Result<Vec<SizedEntry>> {
+        let other = |e: &dyn std::fmt::Display| io::Error::other(format!("raft log: {e}"));
+        let db = self.db.lock().clone().ok_or_else(|| io::Error::other("the log is closed"))?;
+        let transaction = db.begin_read().map_err(|e| other(&e))?;
+        let table = transaction.open_table(format::LOG).map_err(|e| other(&e))?;
 
-    async fn get_log_state(&mut self) -> io::Result<LogState<Config>> {
-        let memory = self.shared.memory.lock();
-        Ok(LogState { last_purged_log_id: memory.purged, last_log_id: memory.last })
-    }
-
-    async fn get_log_reader(&mut self) -> LogStore {
-        self.clone()
-    }
-
-    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        let (done, written) = oneshot::channel();
-        self.send(Write::Vote { vote: *vote, done }).await?;
-        written.await.map_err(|_| io::Error::other("raft log writer has stopped"))??;
-        self.shared.memory.lock().vote = Some(*vote);
-        Ok(())
-    }
-
-    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        // Written with the next flush. Losing it only causes a replay.
-        self.shared.memory.lock().committed = committed;
-        Ok(())
-    }
-
-    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        Ok(self.shared.memory.lock().committed)
-    }
-
-    async fn append<I>(&mut self, entries: I, flushed: IOFlushed<Config>) -> io::Result<()>
-    where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
-    {
-        let mut rows = Vec::new();
-        {
-            let mut memory = self.shared.memory.lock();
-            for entry in entries {
-                let id = entry.log_id();
-                let row = format::encode_entry(self.shared.version.current(), &entry);
-                memory.insert(entry, row.len());
-                rows.push((id.index, row));
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        for row in table.range(range).map_err(|e| other(&e))? {
+            let (index, value) = row.map_err(|e| other(&e))?;
+            let size = value.value().len();
+            bytes += size;
+            if bytes > limit && !entries.is_empty() {
+                break;
             }
+            let entry = open::decode(index.value(), value.value()).map_err(|why| other(&why))?;
+            entries.push((entry, size));
         }
-        self.send(Write::Append { rows, flushed }).await
+        Ok(entries)
+    }
+}
+
+impl Memory {
+    fn insert(&mut self, entry: Entry, size: usize) {
+        let id = entry.log_id();
+        self.last = Some(id);
+        self.sizes.push(id.index, size);
+        self.bytes += size;
+        if let Some((_, old)) = self.entries.insert(id.index, (entry, size)) {
+            self.bytes -= old;
+        }
     }
 
-    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
-        let from = last.map_or(0, |id| id.index + 1);
+    fn flushed(&mut self, index: u64) {
+        self.flushed = self.flushed.max(index);
+        while (self.entries.len() > RECENT_ENTRIES || self.bytes > RECENT_BYTES)
+            && let Some(oldest) = self.entries.first_entry()
+            && *oldest.key() <= self.flushed
         {
-            let mut memory = self.shared.memory.lock();
-            memory.keep(..from);
-            memory.sizes.truncate(from);
-            memory.last = last.or(memory.purged);
+            self.bytes -= oldest.remove().1;
         }
-        let (done, written) = oneshot::channel();
-        self.send(Write::Truncate { from, done }).await?;
-        written.await.map_err(|_| io::Error::other("raft log writer has stopped"))??;
-        // Only after the write: the last append may have been flushed just before its truncation.
-        let mut memory = self.shared.memory.lock();
-        memory.flushed = memory.flushed.min(from.saturating_sub(1));
-        Ok(())
     }
 
-    async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        {
-            let mut memory = self.shared.memory.lock();
-            memory.keep(upto.index + 1..);
-            memory.sizes.purge(upto.index);
-            memory.purged = Some(upto);
-            if memory.last < Some(upto) {
-                memory.last = Some(upto);
-            }
-        }
-        count(&self.shared.counters.log_purges);
-        self.send(Write::Purge { upto }).await
+    fn keep(&mut self, range: impl RangeBounds<u64>) {
+        self.entries.retain(|index, _| range.contains(index));
+        self.bytes = self.entries.values().map(|(_, size)| size).sum();
     }
+
+    fn first(&self) -> u64 {
+        self.purged.map_or(0, |id| id.index + 1)
+    }
+
+    fn end(&self) -> u64 {
+        self.last.map_or(0, |id| id.index + 1)
+    }
+}
+
+fn to_range(range: &impl RangeBounds<u64>) -> Range<u64> {
+    let start = match range.start_bound() {
+        Bound::Included(start) => *start,
+        Bound::Excluded(start) => start + 1,
+        Bound::Unbounded => 0,
+    };
+    let end = match range.end_bound() {
+        Bound::Included(end) => end + 1,
+        Bound::Excluded(end) => *end,
+        Bound::Unbounded => u64::MAX,
+    };
+    start..end
+}
+
+fn writer_stopped() -> io::Error {
+    io::Error::other("raft log writer has stopped")
 }
 
 #[cfg(test)]

@@ -33,6 +33,7 @@ pub(super) fn open(
         // A file left by an interrupted first start holds nothing that was acknowledged.
         disk.remove(&path).map_err(|e| DirError::io(&path, e))?;
     }
+
     let file = match disk.open(&path, !dir.identity.log_created) {
         Ok(file) => file,
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
@@ -43,6 +44,7 @@ pub(super) fn open(
     if dir.identity.log_created && file.is_empty().map_err(|e| DirError::io(&path, e))? {
         return Err(DirError::damaged(path, "the raft log is empty"));
     }
+
     let backend = Backend::new(file, counters.clone());
     let fresh = !dir.identity.log_created;
     let member = dir.identity.member;
@@ -55,6 +57,7 @@ pub(super) fn open(
         verify(db, member, version).map_err(|why| DirError::decode(&path, why))
     }));
     let opened = opened.unwrap_or_else(|_| Err(DirError::damaged(&path, "the raft log is damaged")))?;
+
     dir.mark_log_created()?;
     Ok(opened)
 }
@@ -98,6 +101,7 @@ fn verify(db: Database, member: u64, version: &FormatVersion) -> Result<(Databas
     let text = |e: &dyn std::fmt::Display| e.to_string();
     let transaction = db.begin_read().map_err(|e| text(&e))?;
     let meta = transaction.open_table(META).map_err(|e| text(&e))?;
+
     // Check this first, because another version may encode the rest differently.
     let found = row(&meta, VERSION)?.unwrap_or(V14);
     if !version.supports(found) {
@@ -106,10 +110,12 @@ fn verify(db: Database, member: u64, version: &FormatVersion) -> Result<(Databas
         return Err(DecodeError::OtherVersion(both));
     }
     version.raise(found);
+
     let owner: u64 = row(&meta, OWNER)?.ok_or("raft log has no member id")?;
     if owner != member {
         return Err("raft log belongs to another member".into());
     }
+
     let vote = row(&meta, VOTE)?.map(Vote::load);
     let purged = row(&meta, PURGED)?.map(LogId::load);
     let committed = row(&meta, COMMITTED)?.map(LogId::load);
@@ -124,10 +130,12 @@ fn verify(db: Database, member: u64, version: &FormatVersion) -> Result<(Databas
         memory.insert(decode(index, value.value())?, value.value().len());
         memory.flushed(index);
     }
+
     // Term 0 bootstraps or restores the cluster and precedes the first vote; the node may have crashed in between.
     if memory.last.is_some_and(|last| last.leader_id.term > 0) && vote.is_none() {
         return Err("the vote is missing".into());
     }
+
     drop(meta);
     drop(log);
     drop(transaction);

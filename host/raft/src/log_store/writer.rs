@@ -2,7 +2,7 @@
 //! them. Any failure is reported to Raft and stops the node. Disk latency is counted, and logged when high.
 
 use super::format::{self, COMMITTED, LOG, META, PURGED, VERSION, VOTE};
-use super::{Activity, Shared, index_of};
+use super::{Activity, Shared};
 use crate::error::Fatal;
 use crate::stored;
 use crate::types::{Config, LogId, Vote};
@@ -51,20 +51,12 @@ const SLOW_BATCH: Duration = Duration::from_millis(200);
 /// Minimum interval between slow disk warnings.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Writes and acknowledges one batch at a time. After a failure, every later write fails too.
 pub(super) async fn run(shared: Arc<Shared>, mut queue: mpsc::Receiver<Write>) {
     let mut failure: Option<String> = None;
     let mut latency = LatencyMonitor::default();
     while let Some(first) = queue.recv().await {
-        let mut batch = vec![first];
-        let mut bytes = 0;
-        while bytes < BATCH_BYTES
-            && let Ok(next) = queue.try_recv()
-        {
-            if let Write::Append { rows, .. } = &next {
-                bytes += rows.iter().map(|(_, row)| row.len()).sum::<usize>();
-            }
-            batch.push(next);
-        }
+        let mut batch = fill_batch(first, &mut queue);
         let result = match &failure {
             Some(why) => Err(io::Error::other(why.clone())),
             None => {
@@ -78,6 +70,7 @@ pub(super) async fn run(shared: Arc<Shared>, mut queue: mpsc::Receiver<Write>) {
                 result
             }
         };
+
         if let Err(error) = &result
             && failure.is_none()
         {
@@ -91,65 +84,36 @@ pub(super) async fn run(shared: Arc<Shared>, mut queue: mpsc::Receiver<Write>) {
     }
 }
 
-/// Tracks disk latency.
-#[derive(Default)]
-struct LatencyMonitor {
-    last_warning: Option<Duration>,
-    slowest: Duration,
-}
-
-impl LatencyMonitor {
-    /// Records a batch that ended at monotonic time `now`.
-    fn record(&mut self, shared: &Shared, took: Duration, now: Duration) {
-        count(&shared.counters.log_batches);
-        add(&shared.counters.log_batch_micros, u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
-        if took < SLOW_BATCH {
-            return;
+/// Adds the writes that are already queued, up to the size limit.
+fn fill_batch(first: Write, queue: &mut mpsc::Receiver<Write>) -> Vec<Write> {
+    let mut batch = vec![first];
+    let mut bytes = 0;
+    while bytes < BATCH_BYTES
+        && let Ok(next) = queue.try_recv()
+    {
+        if let Write::Append { rows, .. } = &next {
+            bytes += rows.iter().map(|(_, row)| row.len()).sum::<usize>();
         }
-        count(&shared.counters.log_batches_slow);
-        self.slowest = self.slowest.max(took);
-        if self.last_warning.is_none_or(|last| now.saturating_sub(last) >= WARN_INTERVAL) {
-            let slowest_ms = self.slowest.as_millis();
-            let slow = shared.counters.snapshot().log_batches_slow;
-            tracing::warn!(
-                slowest_ms,
-                slow,
-                "slow disk: raft log writes are delaying elections, creates and placements"
-            );
-            self.last_warning = Some(now);
-            self.slowest = Duration::ZERO;
-        }
+        batch.push(next);
     }
-}
-
-/// The numbers of pending votes and entries.
-fn contents(batch: &[Write]) -> (usize, usize) {
-    batch.iter().fold((0, 0), |(votes, entries), write| match write {
-        Write::Vote { .. } => (votes + 1, entries),
-        Write::Append { rows, .. } => (votes, entries + rows.len()),
-        Write::Truncate { .. } | Write::Purge { .. } | Write::Stamp { .. } | Write::Close { .. } => {
-            (votes, entries)
-        }
-    })
+    batch
 }
 
 async fn write(shared: &Arc<Shared>, batch: Vec<Write>) -> (Vec<Write>, io::Result<()>) {
     let committed = shared.memory.lock().committed;
     let theirs = shared.clone();
-    shared
-        .env
-        .blocking(move || {
-            let db = theirs.db.lock().clone();
-            let result = match db {
-                Some(db) => commit(&db, &batch, committed, theirs.version.current()).map_err(|e| match e {
-                    redb::Error::Io(e) => e,
-                    e => io::Error::other(e.to_string()),
-                }),
-                None => Err(io::Error::other("the log is closed")),
-            };
-            (batch, result)
-        })
-        .await
+    let work = move || {
+        let db = theirs.db.lock().clone();
+        let result = match db {
+            Some(db) => commit(&db, &batch, committed, theirs.version.current()).map_err(|e| match e {
+                redb::Error::Io(e) => e,
+                e => io::Error::other(e.to_string()),
+            }),
+            None => Err(io::Error::other("the log is closed")),
+        };
+        (batch, result)
+    };
+    shared.env.blocking(work).await
 }
 
 fn commit(db: &Database, batch: &[Write], committed: Option<LogId>, version: u32) -> Result<(), redb::Error> {
@@ -157,11 +121,13 @@ fn commit(db: &Database, batch: &[Write], committed: Option<LogId>, version: u32
     {
         let mut log = transaction.open_table(LOG)?;
         let mut meta = transaction.open_table(META)?;
+
         // In the same transaction as the rows, so that no row is newer than the stamp.
         let stamp = format::encode(VERSION.as_bytes(), &version);
         if meta.get(VERSION)?.is_none_or(|old| old.value() != stamp) {
             meta.insert(VERSION, stamp.as_slice())?;
         }
+
         for write in batch {
             match write {
                 Write::Append { rows, .. } => {
@@ -185,6 +151,7 @@ fn commit(db: &Database, batch: &[Write], committed: Option<LogId>, version: u32
                 Write::Stamp { .. } | Write::Close { .. } => {}
             }
         }
+
         if let Some(committed) = committed {
             // Store only a commit point that the log or the purge point covers, or it could not be replayed.
             let last = log.last()?.map(|(key, _)| key.value());
@@ -194,6 +161,7 @@ fn commit(db: &Database, batch: &[Write], committed: Option<LogId>, version: u32
             }
         }
     }
+
     transaction.commit()?;
     Ok(())
 }
@@ -203,6 +171,7 @@ fn complete(shared: &Shared, batch: Vec<Write>, result: &io::Result<()>) {
         Ok(()) => Ok(()),
         Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
     };
+
     for write in batch {
         match write {
             Write::Append { rows, flushed } => {
@@ -218,11 +187,54 @@ fn complete(shared: &Shared, batch: Vec<Write>, result: &io::Result<()>) {
                 let _ = done.send(copy());
             }
             Write::Purge { upto } => {
-                tracing::debug!(upto = index_of(Some(upto)), ok = result.is_ok(), "purged the log");
+                tracing::debug!(upto = upto.index, ok = result.is_ok(), "purged the log");
             }
             Write::Close { done } => {
                 let _ = done.send(());
             }
+        }
+    }
+}
+
+/// The numbers of pending votes and entries.
+fn contents(batch: &[Write]) -> (usize, usize) {
+    batch.iter().fold((0, 0), |(votes, entries), write| match write {
+        Write::Vote { .. } => (votes + 1, entries),
+        Write::Append { rows, .. } => (votes, entries + rows.len()),
+        Write::Truncate { .. } | Write::Purge { .. } | Write::Stamp { .. } | Write::Close { .. } => {
+            (votes, entries)
+        }
+    })
+}
+
+/// Tracks disk latency.
+#[derive(Default)]
+struct LatencyMonitor {
+    last_warning: Option<Duration>,
+    slowest: Duration,
+}
+
+impl LatencyMonitor {
+    /// Records a batch that ended at monotonic time `now`.
+    fn record(&mut self, shared: &Shared, took: Duration, now: Duration) {
+        count(&shared.counters.log_batches);
+        add(&shared.counters.log_batch_micros, u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
+        if took < SLOW_BATCH {
+            return;
+        }
+
+        count(&shared.counters.log_batches_slow);
+        self.slowest = self.slowest.max(took);
+        if self.last_warning.is_none_or(|last| now.saturating_sub(last) >= WARN_INTERVAL) {
+            let slowest_ms = self.slowest.as_millis();
+            let slow = shared.counters.snapshot().log_batches_slow;
+            tracing::warn!(
+                slowest_ms,
+                slow,
+                "slow disk: raft log writes are delaying elections, creates and placements"
+            );
+            self.last_warning = Some(now);
+            self.slowest = Duration::ZERO;
         }
     }
 }

@@ -59,12 +59,14 @@ pub(crate) async fn reconcile_loop(core: Arc<Core>) {
     // When this leader first saw each member. Stands in for the last response if there was none.
     let mut since: BTreeMap<u64, Duration> = BTreeMap::new();
     let mut removed_since: BTreeMap<u64, Duration> = BTreeMap::new();
+
     loop {
         tokio::select! {
             biased;
             () = core.env.clock.sleep(pause) => {}
             _ = stop.wait_for(|stop| *stop) => return,
         }
+
         // A leader never demotes itself.
         if core.published.view().is_removed(core.me.node) && !is_joint(&core) {
             transfer_leadership(&core).await;
@@ -74,6 +76,7 @@ pub(crate) async fn reconcile_loop(core: Arc<Core>) {
             removed_since.clear();
             continue;
         }
+
         let now = core.env.clock.monotonic();
         let view = core.published.view();
         let mut members = member_states(&core, &view);
@@ -86,11 +89,13 @@ pub(crate) async fn reconcile_loop(core: Arc<Core>) {
                 *removed = now.saturating_sub(*removed_since.entry(*id).or_insert(now));
             }
         }
+
         let due = if is_joint(&core) {
             Some(Change::Finish)
         } else {
             plan(&members, core.me.member, core.settings.voters, core.settings.evict_after)
         };
+
         // A change can take long, and a view keeps old metadata on the disk.
         drop(members);
         drop(view);
@@ -111,6 +116,7 @@ fn member_states<'a>(core: &Core, view: &'a View) -> BTreeMap<u64, MemberState<'
     let membership = metrics.membership_config.membership().clone();
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
     let last = metrics.last_log_index.unwrap_or(0);
+
     let state = membership.nodes().map(|(id, info)| {
         let me = *id == core.me.member;
         let replicated = metrics.replication.as_ref().and_then(|all| all.get(id)).copied().flatten();
@@ -176,6 +182,7 @@ async fn apply_change(core: &Core, change: Change) {
     // The next round plans again after an upgrade.
     let Ok(_shared) = core.membership_lock.try_read() else { return };
     tracing::info!(?change, "changing the membership");
+
     let one = |id: u64| BTreeSet::from([id]);
     let (changes, retain) = match change {
         // Only complete the change in progress.
@@ -192,6 +199,7 @@ async fn apply_change(core: &Core, change: Change) {
             (ChangeMembers::Batch(swap), false)
         }
     };
+
     match core.raft.change_membership(changes, retain).await {
         Ok(_) => count(&core.counters.membership_changes),
         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {

@@ -163,6 +163,7 @@ pub(crate) async fn resign(core: &Arc<Core>, ended: Option<RetiredBy>) {
     if *core.removed.borrow() || core.resigning.load(Ordering::Relaxed) {
         return;
     }
+
     let was_replaced = || is_replaced(core, &core.published.view(), me.member, me.node);
     if ended == Some(RetiredBy::Replaced) && !was_replaced() {
         core.env.timeout(VIEW_TIMEOUT, catch_up(core)).await;
@@ -170,6 +171,7 @@ pub(crate) async fn resign(core: &Arc<Core>, ended: Option<RetiredBy>) {
     if ended.is_none() && !has_left(core, &core.published.view(), me.member, me.node) {
         return;
     }
+
     core.resigning.store(true, Ordering::Relaxed);
     // All voters may be replaced at once, so each stays until its own successor votes.
     let awaits_successor = was_replaced();
@@ -178,6 +180,7 @@ pub(crate) async fn resign(core: &Arc<Core>, ended: Option<RetiredBy>) {
     if awaits_successor && must_stay() {
         tracing::info!("no longer serving; waiting until the later process has taken over the vote");
     }
+
     let resigned = async {
         while must_stay() && core.fatal.get().is_none() {
             // A leader never demotes itself, and its successor may only just have become a voter.

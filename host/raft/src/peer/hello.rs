@@ -82,6 +82,7 @@ pub(crate) async fn handle_hello(core: &Arc<Core>, hello: HelloRequest) -> Resul
         }
         return Err("member id is already in use".to_owned());
     }
+
     let member = hello.me.member;
     let node = hello.me.node;
     if core.settings.single_node && node != core.me.node {
@@ -91,6 +92,7 @@ pub(crate) async fn handle_hello(core: &Arc<Core>, hello: HelloRequest) -> Resul
             core.me.node
         ));
     }
+
     core.book_file.learn([hello.me]).await;
     let mut last_error = None;
     if core.is_leader() && !core.has_member(member) {
@@ -109,6 +111,7 @@ pub(crate) async fn handle_hello(core: &Arc<Core>, hello: HelloRequest) -> Resul
             }
         }
     }
+
     Ok(HelloResponse { book: core.transport.book().all(), member: core.has_member(member), last_error })
 }
 
@@ -183,6 +186,7 @@ pub(crate) async fn round(core: &Arc<Core>, already: &BTreeSet<String>, leaderle
         true => core.env.timeout(HELLO_TIMEOUT, core.callbacks.addresses()).await.unwrap_or_default(),
         false => Vec::new(),
     };
+
     // A member that reaches the leader has no need for other addresses, which may never respond again.
     let members = Some(core.members().all).filter(|all| core.has_quorum() && all.contains(&core.me.member));
     let seeds = if members.is_some() { &[][..] } else { &core.settings.join };
@@ -198,6 +202,7 @@ pub(crate) async fn round(core: &Arc<Core>, already: &BTreeSet<String>, leaderle
         .chain(elsewhere)
         .filter(|address| *address != core.address && !already.contains(address))
         .collect();
+
     let hello = HelloRequest { me: core.my_peer() };
     let call = addresses.into_iter().map(|address| {
         let message = core.client.message(&hello);
@@ -207,6 +212,7 @@ pub(crate) async fn round(core: &Arc<Core>, already: &BTreeSet<String>, leaderle
             (address, response)
         }
     });
+
     let mut round = Round::default();
     for (address, response) in join_all(call).await {
         let welcome = match response {
@@ -237,6 +243,7 @@ pub(crate) async fn announce_loop(core: Arc<Core>) {
     let mut changes = core.book_file.changes();
     let mut backoff = Backoff::new(FIRST_RETRY_DELAY, MAX_RETRY_DELAY);
     let mut leaderless = 0;
+
     loop {
         let lost = !core.has_leader();
         leaderless = if lost { leaderless + 1 } else { 0 };
@@ -245,6 +252,7 @@ pub(crate) async fn announce_loop(core: Arc<Core>) {
         if lost || lacks_address || !core.has_member(core.me.member) {
             notified.clear();
         }
+
         changes.mark_unchanged();
         let round = round(&core, &notified, leaderless).await;
         if let Some(why) = round.rejected {
@@ -254,6 +262,7 @@ pub(crate) async fn announce_loop(core: Arc<Core>) {
         core.book_file
             .remove_former(|member| core.has_member(member), |peer| !lost && has_left(&core, peer))
             .await;
+
         let settled = round.missed.is_none() && !lost && core.has_member(core.me.member);
         let delay = if settled {
             // Retries stay slow until the address book changes.

@@ -106,6 +106,7 @@ impl Link {
             data: Bytes::new(),
         };
         let mut progress = (0, 0);
+
         loop {
             // The first chunk is empty and queries how much the peer already has.
             let last = chunk.offset + chunk.data.len() as u64 == file.len;
@@ -120,11 +121,13 @@ impl Link {
                 }
                 InstallChunkResponse::Received(have) => have.min(file.len),
             };
+
             progress = if have > progress.0 { (have, 0) } else { (progress.0, progress.1 + 1) };
             if progress.1 > 8 {
                 let why = "snapshot transfer stalled";
                 return Err(RPCError::Unreachable(Unreachable::from_string(why)));
             }
+
             headwater_env::fail_point!("raft.snapshot.send");
             let from = file.clone();
             let data = self.env.blocking(move || from.read(have, CHUNK_BYTES)).await;

@@ -83,6 +83,7 @@ impl Receiver {
         if vote > chunk.vote || applied >= chunk.meta.last_log_id {
             return Ok(InstallChunkResponse::Done { vote });
         }
+
         let same = current.as_ref().is_some_and(|at| at.meta == chunk.meta && at.len == chunk.len);
         if !same {
             *current = Some(self.begin(&chunk).await?);
@@ -90,6 +91,7 @@ impl Receiver {
         let Some(receiving) = current.as_mut() else {
             return Err("no snapshot transfer in progress".to_owned());
         };
+
         if receiving.have < receiving.len {
             if chunk.data.is_empty() || chunk.offset != receiving.have {
                 return Ok(InstallChunkResponse::Received(receiving.have));
@@ -97,6 +99,7 @@ impl Receiver {
             if chunk.offset + chunk.data.len() as u64 > chunk.len {
                 return Err("chunk extends past the end of the snapshot".to_owned());
             }
+
             count(&self.peers.counters.snapshot_chunks_received);
             let file = receiving.file.clone();
             let offset = chunk.offset;
@@ -111,6 +114,7 @@ impl Receiver {
                 return Ok(InstallChunkResponse::Received(receiving.have));
             }
         }
+
         // The snapshot is complete.
         let checked = self.check(receiving.file.clone(), &chunk.meta).await;
         *current = None;
@@ -118,6 +122,7 @@ impl Receiver {
             // The local state is kept, but the leader has no entries that could follow it.
             self.fatal.report(Fatal::Version(why.clone()));
         }
+
         let snapshot = Snapshot::of_file(checked.map_err(|why| why.to_string())?, 0);
         let snapshot = openraft::storage::Snapshot { meta: chunk.meta, snapshot };
         let response = raft.install_full_snapshot(chunk.vote, snapshot).await.map_err(|e| e.to_string())?;

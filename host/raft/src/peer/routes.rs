@@ -45,6 +45,7 @@ async fn handle(core: Arc<Core>, sender: Sender, request: Request<Incoming>) -> 
         count(&core.counters.duplicates);
         return reject(MEMBER_REPLACED, "this member was replaced by a later process".to_owned());
     }
+
     match request.uri().path() {
         "/raft/append" => {
             core.record_leader_contact();
@@ -83,9 +84,9 @@ async fn handle(core: Arc<Core>, sender: Sender, request: Request<Incoming>) -> 
             } else {
                 propose::Need::Always
             };
-            let handler = async |forwarded: propose::ForwardedEntry| {
+            let handler = async |(entry, requests): propose::ForwardedEntry| {
                 count(&core.counters.forwards_served);
-                Ok::<_, String>(propose::on_leader(&core, forwarded, need).await)
+                Ok::<_, String>(propose::on_leader(&core, entry, requests, need).await)
             };
             respond(&core, request, handler).await
         }

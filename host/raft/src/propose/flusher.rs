@@ -16,6 +16,16 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
+/// Maximum commands per entry.
+const MAX_COMMANDS: usize = 256;
+/// Size limit of an entry with several commands, since entries are read and sent in batches.
+const MAX_PACKED_BYTES: usize = 1 << 20;
+/// Maximum placements per entry. A slow policy delays everything behind them, including its own rollback.
+const MAX_PLACEMENTS: usize = 32;
+
+/// How long to wait for the leader's response once the entry is in the local view.
+const RESPONSE_GRACE: Duration = Duration::from_millis(20);
+
 /// A command and its reply channel.
 pub(super) struct QueuedCommand {
     pub command: Command,
@@ -25,7 +35,7 @@ pub(super) struct QueuedCommand {
     /// The id of the originating request.
     pub request: Option<HeaderValue>,
     pub status: Arc<AtomicU8>,
-    pub reply: oneshot::Sender<Result<Outcome, ProposeError>>,
+    pub reply: Reply,
 }
 
 impl QueuedCommand {
@@ -37,16 +47,6 @@ impl QueuedCommand {
 }
 
 type Reply = oneshot::Sender<Result<Outcome, ProposeError>>;
-
-/// Maximum commands per entry.
-const MAX_COMMANDS: usize = 256;
-/// Size limit of an entry with several commands, since entries are read and sent in batches.
-const MAX_PACKED_BYTES: usize = 1 << 20;
-/// Maximum placements per entry. A slow policy delays everything behind them, including its own rollback.
-const MAX_PLACEMENTS: usize = 32;
-
-/// How long to wait for the leader's response once the entry is in the local view.
-const RESPONSE_GRACE: Duration = Duration::from_millis(20);
 
 /// The commands of one entry and their reply channels.
 #[derive(Default)]
@@ -68,6 +68,7 @@ enum EntryResult {
     Stopped(String),
 }
 
+/// Proposes the queued commands, one entry at a time, until the member stops.
 pub(super) async fn run(core: Arc<Core>, sessions: Arc<Sessions>, mut queue: mpsc::Receiver<QueuedCommand>) {
     let mut held: Option<QueuedCommand> = None;
     let mut last: Option<(Session, u64)> = None;
@@ -84,28 +85,28 @@ pub(super) async fn run(core: Arc<Core>, sessions: Arc<Sessions>, mut queue: mps
                 _ = stop.wait_for(|stop| *stop) => return,
             },
         };
+
         let session = first.session;
         if let Some(error) = session_error(&sessions, session) {
             let _ = first.reply.send(Err(error));
             continue;
         }
+
         let Packed { commands, requests, replies, left } = pack(&core, first, &mut queue);
         held = left;
         if commands.is_empty() {
             continue;
         }
         let commands = attach_decisions(&core, session, commands).await;
-        let number = match last {
-            Some((of, number)) if of == session => number + 1,
-            // Start from the session's sequence number in the state: 0, unless the registration was retried.
-            _ => core.published.view().progress(session).map_or(0, |progress| progress.number) + 1,
-        };
+
+        let number = next_number(&core, session, last);
         count(&core.counters.entries_proposed);
         add(&core.counters.commands_proposed, commands.len() as u64);
         tracing::debug!(
             %session, number, commands = commands.len(), requests = %Ids(&requests),
             "proposing entry"
         );
+
         let at_ms = core.env.now_ms();
         let batch = Batch { session, number, at_ms, commands };
         let result = tokio::select! {
@@ -120,21 +121,7 @@ pub(super) async fn run(core: Arc<Core>, sessions: Arc<Sessions>, mut queue: mps
     }
 }
 
-/// Runs the policy here if apply must not. With one entry in flight, each decision sees this node's earlier ones.
-async fn attach_decisions(core: &Core, session: Session, mut commands: Vec<Command>) -> Vec<Command> {
-    let view = core.published.view();
-    if !view.proposer_decides() || !commands.iter().any(|it| it.as_place().is_some()) {
-        return commands;
-    }
-    tracing::debug!("running the policy on the proposer");
-    let placement = core.placement.clone();
-    let decide = move || {
-        view.attach_decisions(&*placement, session.node, &mut commands);
-        commands
-    };
-    core.env.blocking(decide).await
-}
-
+/// Why a command of `session` can no longer be proposed.
 fn session_error(sessions: &Sessions, session: Session) -> Option<ProposeError> {
     match sessions.current() {
         Ok(current) if current == session => None,
@@ -151,6 +138,7 @@ fn pack(core: &Core, first: QueuedCommand, queue: &mut mpsc::Receiver<QueuedComm
     let mut packed = Packed::default();
     let mut placements = 0;
     let mut next = Some(first);
+
     while let Some(waiting) = next.take().or_else(|| queue.try_recv().ok()) {
         placements += usize::from(waiting.command.calls_policy());
         let many = packed.commands.len() == MAX_COMMANDS || placements > MAX_PLACEMENTS;
@@ -160,6 +148,7 @@ fn pack(core: &Core, first: QueuedCommand, queue: &mut mpsc::Receiver<QueuedComm
             packed.left = Some(waiting);
             return packed;
         }
+
         if waiting.take() {
             bytes += waiting.size;
             packed.commands.push(waiting.command);
@@ -168,6 +157,31 @@ fn pack(core: &Core, first: QueuedCommand, queue: &mut mpsc::Receiver<QueuedComm
         }
     }
     packed
+}
+
+/// Runs the policy here if apply must not. With one entry in flight, each decision sees this node's earlier ones.
+async fn attach_decisions(core: &Core, session: Session, mut commands: Vec<Command>) -> Vec<Command> {
+    let view = core.published.view();
+    if !view.proposer_decides() || !commands.iter().any(|it| it.as_place().is_some()) {
+        return commands;
+    }
+
+    tracing::debug!("running the policy on the proposer");
+    let placement = core.placement.clone();
+    let decide = move || {
+        view.attach_decisions(&*placement, session.node, &mut commands);
+        commands
+    };
+    core.env.blocking(decide).await
+}
+
+/// The sequence number that follows `last`, the latest entry of this process.
+fn next_number(core: &Core, session: Session, last: Option<(Session, u64)>) -> u64 {
+    match last {
+        Some((of, number)) if of == session => number + 1,
+        // Start from the session's sequence number in the state: 0, unless the registration was retried.
+        _ => core.published.view().progress(session).map_or(0, |progress| progress.number) + 1,
+    }
 }
 
 /// Retries an entry with the same sequence number until its outcome is known or its session ends.
@@ -182,12 +196,15 @@ async fn commit_entry(
     let entry = Arc::new(Entry::Batch(batch));
     let mut backoff = retry_backoff();
     let mut first = true;
+
     loop {
         let need =
             if first && placements::may_skip(core, &entry) { Need::UnlessRedundant } else { Need::Always };
-        if !std::mem::take(&mut first) {
+        if !first {
             count(&core.counters.repeats);
         }
+        first = false;
+
         let attempt = tokio::select! {
             biased;
             attempt = send::once(core, &entry, requests, need) => attempt,
@@ -204,6 +221,7 @@ async fn commit_entry(
             Attempt::Retry(why) => sessions.set_last_error(why),
             Attempt::Stopped(why) => return EntryResult::Stopped(why),
         }
+
         tokio::select! {
             biased;
             () = backoff.wait(&core.env) => {}
@@ -231,6 +249,7 @@ async fn wait_in_view(core: &Arc<Core>, session: Session, number: u64) -> EntryR
             SessionState::Retired(_) => view.retired(session).map(|retired| &retired.progress),
             _ => view.progress(session),
         };
+
         let last = progress.filter(|progress| progress.number == number);
         if let Some(last) = last.and_then(|progress| progress.last.as_ref()) {
             let outcomes = last.answers.iter().map(|response| response.outcome().clone());
@@ -239,6 +258,7 @@ async fn wait_in_view(core: &Arc<Core>, session: Session, number: u64) -> EntryR
         if let SessionState::Retired(by) = state {
             return EntryResult::Ended(by);
         }
+
         drop(view);
         if views.changed().await.is_err() {
             return std::future::pending().await;

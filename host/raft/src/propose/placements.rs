@@ -14,14 +14,6 @@ use std::sync::Arc;
 /// The route of an entry that the leader may skip.
 pub(crate) const PLACE_PATH: &str = "/place";
 
-fn commands(entry: &Entry) -> &[Command] {
-    if let Entry::Batch(batch) = entry { &batch.commands } else { &[] }
-}
-
-fn placed_streams(entry: &Entry) -> impl Iterator<Item = StreamId> {
-    commands(entry).iter().filter_map(|command| Some(command.as_place()?.0))
-}
-
 pub(super) fn may_skip(core: &Core, entry: &Entry) -> bool {
     commands(entry).iter().all(|it| it.as_place().is_some()) && core.published.view().version() >= V19
 }
@@ -45,8 +37,17 @@ pub(super) async fn write_unless_redundant(core: &Arc<Core>, entry: Arc<Entry>) 
     let rival = |stream| core.forwarded.find(|other| placed_streams(other).any(|it| it == stream));
     let rivals: Option<Vec<_>> = placed_streams(&entry).map(rival).collect();
     join_all(rivals.unwrap_or_default()).await;
+
     match redundant_outcomes(core, &entry) {
         Some(_) => Attempt::Skipped { index: core.published.view().index() },
         None => write_once(core, entry).await,
     }
+}
+
+fn commands(entry: &Entry) -> &[Command] {
+    if let Entry::Batch(batch) = entry { &batch.commands } else { &[] }
+}
+
+fn placed_streams(entry: &Entry) -> impl Iterator<Item = StreamId> {
+    commands(entry).iter().filter_map(|command| Some(command.as_place()?.0))
 }

@@ -71,8 +71,7 @@ pub(super) async fn once(core: &Arc<Core>, entry: &Arc<Entry>, requests: &[Strin
 
 async fn submit(core: &Arc<Core>, entry: &Arc<Entry>, requests: &[String], need: Need) -> Attempt {
     headwater_env::fail_point!("raft.propose.send");
-    let leader = core.leader();
-    let Some(leader) = leader else {
+    let Some(leader) = core.leader() else {
         core.env.timeout(LEADER_WAIT, core.leader_changes(None)).await;
         return Attempt::Retry("there is no leader".to_owned());
     };
@@ -82,6 +81,7 @@ async fn submit(core: &Arc<Core>, entry: &Arc<Entry>, requests: &[String], need:
             Need::UnlessRedundant => write_unless_redundant(core, entry.clone()).await,
         };
     }
+
     count(&core.counters.forwards_sent);
     let message = core.client.message(&(&**entry, requests));
     let limit = FORWARD_TIMEOUT + 2 * size_timeout(message.len());
@@ -93,6 +93,7 @@ async fn submit(core: &Arc<Core>, entry: &Arc<Entry>, requests: &[String], need:
     headwater_env::fail_point!("raft.propose.answer", {
         return Attempt::Retry("fail point raft.propose.answer".to_owned());
     });
+
     let attempt = response.map_err(crate::error::leader_failure);
     let attempt = attempt.and_then(|bytes| wire::read_message::<Result<Attempt, String>>(&bytes)?);
     match attempt {
@@ -106,7 +107,7 @@ async fn submit(core: &Arc<Core>, entry: &Arc<Entry>, requests: &[String], need:
 pub(crate) type ForwardedEntry = (Entry, Vec<String>);
 
 /// Proposes an entry forwarded by a follower.
-pub(crate) async fn on_leader(core: &Arc<Core>, (entry, requests): ForwardedEntry, need: Need) -> Attempt {
+pub(crate) async fn on_leader(core: &Arc<Core>, entry: Entry, requests: Vec<String>, need: Need) -> Attempt {
     if let Entry::Batch(batch) = &entry {
         let session = batch.session;
         let number = batch.number;
@@ -115,6 +116,7 @@ pub(crate) async fn on_leader(core: &Arc<Core>, (entry, requests): ForwardedEntr
     if !core.is_leader() {
         return Attempt::Retry("not the leader".to_owned());
     }
+
     let attempt = match need {
         Need::Always => write_once(core, Arc::new(entry)).await,
         Need::UnlessRedundant => write_unless_redundant(core, Arc::new(entry)).await,

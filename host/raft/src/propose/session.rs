@@ -31,6 +31,42 @@ impl Sessions {
         }
     }
 
+    /// Proposes the registration until its outcome is known or the deadline has passed.
+    pub(super) async fn register(&self, register: Register) -> Result<(), RegisterError> {
+        let session = register.session;
+        let entry = Arc::new(Entry::Register(register));
+        let tries = self.try_register(&entry);
+        let Some(outcome) = self.core.env.timeout(super::PROPOSE_TIMEOUT, tries).await else {
+            return Err(RegisterError::Unavailable(self.core.root_cause_or(self.last_error())));
+        };
+        match outcome? {
+            Outcome::Applied(_) | Outcome::Redundant(_) => {}
+            Outcome::Rejected(rejection) => return Err(RegisterError::Rejected(rejection)),
+        }
+
+        let _change = self.change.lock();
+        self.end.send_replace(None);
+        self.session.send_replace(Some(session));
+        Ok(())
+    }
+
+    async fn try_register(&self, entry: &Arc<Entry>) -> Result<Outcome, RegisterError> {
+        let mut backoff = retry_backoff();
+        loop {
+            match send::once(&self.core, entry, &[], send::Need::Always).await {
+                Attempt::Applied { outcomes, .. } => {
+                    if let Some(outcome) = outcomes.into_iter().next() {
+                        return Ok(outcome);
+                    }
+                }
+                Attempt::Retry(why) => self.set_last_error(why),
+                Attempt::Skipped { .. } => {}
+                Attempt::Stopped(why) => return Err(RegisterError::Stopped(why)),
+            }
+            backoff.wait(&self.core.env).await;
+        }
+    }
+
     /// The session, or why there is none.
     pub(super) fn current(&self) -> Result<Session, ProposeError> {
         let session = self.session.borrow().ok_or(ProposeError::NoSession)?;
@@ -69,46 +105,12 @@ impl Sessions {
         *self.last_error.lock() = why;
     }
 
-    /// Proposes the registration until its outcome is known or the deadline has passed.
-    pub(super) async fn register(&self, register: Register) -> Result<(), RegisterError> {
-        let session = register.session;
-        let entry = Arc::new(Entry::Register(register));
-        let tries = self.try_register(&entry);
-        let result = self.core.env.timeout(super::PROPOSE_TIMEOUT, tries).await;
-        match result
-            .unwrap_or_else(|| Err(RegisterError::Unavailable(self.core.root_cause_or(self.last_error()))))?
-        {
-            Outcome::Applied(_) | Outcome::Redundant(_) => {}
-            Outcome::Rejected(rejection) => return Err(RegisterError::Rejected(rejection)),
-        }
-        let _change = self.change.lock();
-        self.end.send_replace(None);
-        self.session.send_replace(Some(session));
-        Ok(())
-    }
-
-    async fn try_register(&self, entry: &Arc<Entry>) -> Result<Outcome, RegisterError> {
-        let mut backoff = retry_backoff();
-        loop {
-            match send::once(&self.core, entry, &[], send::Need::Always).await {
-                Attempt::Applied { outcomes, .. } => {
-                    if let Some(outcome) = outcomes.into_iter().next() {
-                        return Ok(outcome);
-                    }
-                }
-                Attempt::Retry(why) => self.set_last_error(why),
-                Attempt::Skipped { .. } => {}
-                Attempt::Stopped(why) => return Err(RegisterError::Stopped(why)),
-            }
-            backoff.wait(&self.core.env).await;
-        }
-    }
-
     /// Watches the local view and records when the session has ended.
     pub(super) async fn watch(self: Arc<Self>) {
         let mut views = self.core.published.subscribe();
         let mut sessions = self.session.subscribe();
         let mut stop = self.core.stop.subscribe();
+
         loop {
             // Release the borrow before `ended` locks: `register` takes the two locks in the opposite order.
             let session = *sessions.borrow_and_update();
@@ -117,6 +119,7 @@ impl Sessions {
             {
                 self.ended(session, by);
             }
+
             tokio::select! {
                 biased;
                 changed = views.changed() => if changed.is_err() { return },

@@ -103,10 +103,12 @@ impl StateMachine {
             let folder = dir.paths.snapshots();
             return Err(DirError::damaged(folder, "the snapshot covering the purged log is missing"));
         }
+
         snapshots.watch(&engine_file);
         log.version().raise(state.version());
         // Replay may call a policy before it is announced to the callbacks.
         state.policies().for_each(|policy| placement.arrived(policy.digest, &policy.component));
+
         let published = Published::new(&state, meta.last_log_id);
         Ok(StateMachine {
             env: dir.env.clone(),
@@ -196,6 +198,7 @@ impl StateMachine {
             self.log.fatal().report(fatal.clone());
             return Err(io::Error::other(fatal));
         }
+
         let policy_engine = self.state.asks_policy(&entry);
         if policy_engine.is_some_and(|engine| engine != self.placement.engine()) {
             count(&self.counters.foreign_engine_entries);
@@ -203,6 +206,7 @@ impl StateMachine {
                 return Ok(self.covered(index, &entry));
             }
         }
+
         let began = self.env.clock.monotonic();
         let is_quick = self.is_quick_placement(&entry);
         let mut state = self.state.clone();
@@ -216,6 +220,7 @@ impl StateMachine {
                 (state, outcomes)
             }))
         };
+
         let result = match policy_engine {
             Some(_) => {
                 let result = if is_quick { work() } else { self.env.blocking(work).await };
@@ -226,6 +231,7 @@ impl StateMachine {
             }
             None => work(),
         };
+
         let Ok((state, outcomes)) = result else {
             // Rows that a lost write has left can break any invariant. Without a repair, each restart would panic too.
             let state = self.state.clone();
@@ -234,12 +240,14 @@ impl StateMachine {
                 "applying entry {index} panicked; this is a bug: report it"
             )));
         };
+
         if state.version() > self.state.version() {
             headwater_env::fail_point!("raft.upgrade.committed");
             self.log.stamp(state.version()).await?;
             headwater_env::fail_point!("raft.upgrade.stamped");
             tracing::info!(index, version = state.version(), "raised the cluster version");
         }
+
         let replaced = state.active_policy().policy != self.state.active_policy().policy;
         self.state = state;
         if policy_engine.is_some() {

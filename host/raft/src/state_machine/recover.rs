@@ -28,6 +28,7 @@ impl StateMachine {
     ) -> Result<(), String> {
         let Some(damage) = self.damage.take() else { return Ok(()) };
         tracing::warn!(damage, "the local metadata is damaged; fetching it from a peer or the archive");
+
         let deadline = self.env.clock.monotonic() + patience;
         while let Err(why) = self.try_recover(archive.as_ref()).await {
             // The damaged file stays until there is a source, which a full disk shows.
@@ -54,6 +55,7 @@ impl StateMachine {
             }
             self.env.clock.sleep(RETRY_DELAY).await;
         }
+
         self.remove_damaged().await?;
         self.get_snapshot_builder().await.build_snapshot().await.map_err(|error| error.to_string())?;
         // A state that is ahead of the log gets a snapshot that others accept once the log has caught up.

@@ -150,6 +150,7 @@ impl Snapshots {
         let files = disk.list(&self.folder).map_err(failed)?;
         let numbers = files.iter().filter_map(|path| path.file_stem()?.to_str()?.parse::<u64>().ok());
         self.next_number.fetch_max(numbers.max().map_or(0, |number| number.saturating_add(1)), Relaxed);
+
         // Read first, so that nothing is removed from the directory of another version.
         let newest = files.iter().rfind(|path| has_extension(path, "snap"));
         let opened =
@@ -157,6 +158,7 @@ impl Snapshots {
         for leftover in files.iter().filter(|path| has_extension(path, "tmp")) {
             disk.remove(leftover).map_err(failed)?;
         }
+
         let Some((path, (file, engine_number))) = newest.zip(opened) else {
             return Ok(StartupState::Nothing);
         };
@@ -176,6 +178,7 @@ impl Snapshots {
                 StartupState::Intact(Snapshot::of_file(file, 0), Box::new(loaded))
             }
         };
+
         if let StartupState::Intact(snapshot, _) = &found {
             self.remove_replaced(path, engine_number).map_err(failed)?;
             *self.current.lock() = Some(snapshot.clone());
