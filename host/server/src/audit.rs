@@ -84,6 +84,7 @@ impl Audit {
             if self.parts.metadata.barrier().await.is_err() || !self.parts.metadata.status().is_leader {
                 return;
             }
+
             notices.set_unrepaired(Some(lost.to_string()));
             match self.archiver.repair(&lost).await {
                 Ok(true) => {
@@ -101,6 +102,7 @@ impl Audit {
                      directory"
                 ),
             }
+
             notices.object_lost(&lost.to_string());
             let Some(next) = self.find_any_loss().await else { return };
             lost = next;

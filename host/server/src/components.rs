@@ -99,6 +99,7 @@ impl Components {
             resolver: self.resolver.clone(),
             notices: self.notices.clone(),
         }));
+
         AdminState {
             node: self.node,
             env: self.env.clone(),

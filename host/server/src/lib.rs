@@ -152,6 +152,7 @@ impl Node {
             stopped.await.unwrap_or_default();
             kept_client = None;
         };
+
         let serving = Box::pin(serving::serve(&parts, &started, client, epoch, initial_policy, stop));
         let ended = tokio::select! {
             biased;
@@ -159,10 +160,12 @@ impl Node {
             () = archive::superseded(&parts, &started.archiver) => Ok(Exit::Fenced),
             error = start::takeover::overdue(&parts) => Err(error),
         };
+
         // A node that was removed, was replaced by a restore or needs one may not have seen its session end.
         if matches!(ended, Ok(Exit::Fenced)) || parts.metadata.needs_restore() {
             serving::abandon_streams(&parts).await;
         }
+
         let ended = ended.or_else(|why| {
             let exit = match &why {
                 NodeError::Fatal(Fatal::PlaceTaken) | NodeError::Session(SessionError::Replaced { .. }) => {
@@ -178,6 +181,7 @@ impl Node {
             }
             Ok(exit)
         });
+
         parts.frontend.stop();
         let mut unavailable = JoinSet::new();
         if let Some(client) = kept_client {
@@ -187,6 +191,7 @@ impl Node {
         if let Ok(exit) = &ended {
             parts.phase.send_replace(Phase::Ended(*exit));
         }
+
         // Concurrently, so that a slow collector does not delay the handover of the leadership.
         let leave = async {
             if matches!(ended, Ok(Exit::Done)) {

@@ -33,12 +33,14 @@ pub async fn follow(
     let mut known = BTreeSet::new();
     let mut backoff = Backoff::new(FIRST_RETRY, MAX_RETRY);
     let mut due = env.clock.monotonic() + backoff.next_delay();
+
     loop {
         let view = metadata.view();
         sync_routing(&env, &view, &policies).await;
         sync_shadow(&env, &view, &policies, here).await;
         unload_removed(&view, &policies, &mut known);
         drop(view);
+
         tokio::select! {
             biased;
             () = env.clock.sleep(due.saturating_sub(env.clock.monotonic())) => {

@@ -66,6 +66,7 @@ impl Process {
     async fn run(mut self) -> anyhow::Result<Exit> {
         let result = self.run_attempts().await;
         self.sockets = None;
+
         if let Some(responder) = &self.history.responder {
             let mut deadline = self.env.clock.monotonic() + NOTICE_TIMEOUT;
             if let Some(asked) = self.stop.peek() {
@@ -113,35 +114,6 @@ impl Process {
         }
     }
 
-    /// Returns when the next attempt is due, or when the process is asked to stop, which that attempt then sees.
-    async fn stand_by(&mut self, hold: Option<Hold>) -> Result<(), NodeError> {
-        let Process { settings, env, stores, stop, sockets, history } = self;
-        let responder = history.responder.clone();
-        history.end_attempt();
-        // A start that has served and was then replaced has not failed.
-        let recorded = async {
-            if let Some(responder) = responder {
-                responder.record_success().await;
-            }
-        };
-        let waiting = Box::pin(start::stand_by(settings, env, stores.clone(), hold, sockets, history));
-        tokio::select! {
-            biased;
-            _ = stop.clone() => Ok(()),
-            ((), result) = join(recorded, waiting) => result,
-        }
-    }
-
-    async fn delay_exit(&mut self) {
-        self.sockets = None;
-        tracing::warn!(
-            "replaced soon after starting. If two containers run with --auto-restore, stop one. Exiting in {} s \
-             or on SIGTERM, so that they do not keep replacing each other",
-            EXIT_DELAY.as_secs()
-        );
-        self.env.timeout(EXIT_DELAY, self.stop.clone()).await;
-    }
-
     async fn attempt(&mut self, setback: Option<Setback>) -> Outcome {
         let settings = self.settings.clone();
         let starting = start::run_stages(
@@ -157,6 +129,7 @@ impl Process {
             _ = self.stop.clone() => return Outcome::Ended(Ok(Exit::Done)),
             started = starting => started,
         };
+
         match started {
             Ok(node) if self.settings.mode().restores_itself() => self.serve_as_only_node(node).await,
             Ok(node) => {
@@ -184,6 +157,7 @@ impl Process {
         let metadata = node.parts.metadata.clone();
         let nonce = node.parts.nonce;
         let may_have_displaced = node.may_have_displaced;
+
         let started = self.env.clock.monotonic();
         let exit = match self.run_until_stopped(node).await {
             Ok(exit @ (Exit::Replaced | Exit::Fenced)) => exit,
@@ -192,10 +166,12 @@ impl Process {
             }
             result => return Outcome::Ended(result),
         };
+
         let status = metadata.status();
         if standby::is_enabled(&self.settings) && !metadata.view().is_removed(status.me.node) {
             return Outcome::StandBy { nonce: Some(nonce) };
         }
+
         let is_young = self.env.clock.monotonic() <= started + RIVALRY_WINDOW;
         // Its successor has probably died then, so the restart must not wait.
         let has_kept_vote = exit == Exit::Replaced && status.voters.contains(&status.me);
@@ -218,6 +194,7 @@ impl Process {
             self.env.clock.sleep(self.settings.process.drain_timeout + STOP_MARGIN).await;
             audit.finish_repair().await;
         };
+
         tokio::select! {
             biased;
             result = node.run(stop) => result,
@@ -226,6 +203,35 @@ impl Process {
                 Ok(Exit::Done)
             }
         }
+    }
+
+    /// Returns when the next attempt is due, or when the process is asked to stop, which that attempt then sees.
+    async fn stand_by(&mut self, hold: Option<Hold>) -> Result<(), NodeError> {
+        let Process { settings, env, stores, stop, sockets, history } = self;
+        let responder = history.responder.clone();
+        history.end_attempt();
+        // A start that has served and was then replaced has not failed.
+        let recorded = async {
+            if let Some(responder) = responder {
+                responder.record_success().await;
+            }
+        };
+        let waiting = Box::pin(start::stand_by(settings, env, stores.clone(), hold, sockets, history));
+        tokio::select! {
+            biased;
+            _ = stop.clone() => Ok(()),
+            ((), result) = join(recorded, waiting) => result,
+        }
+    }
+
+    async fn delay_exit(&mut self) {
+        self.sockets = None;
+        tracing::warn!(
+            "replaced soon after starting. If two containers run with --auto-restore, stop one. Exiting in {} s \
+             or on SIGTERM, so that they do not keep replacing each other",
+            EXIT_DELAY.as_secs()
+        );
+        self.env.timeout(EXIT_DELAY, self.stop.clone()).await;
     }
 }
 

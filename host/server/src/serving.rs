@@ -131,9 +131,11 @@ pub async fn serve(
     let cache = BlockCache::new(&parts.stores.main, parts.stores.main.memory().block_cache(), CACHE_BLOCK);
     let named_addresses = BTreeMap::from_iter(parts.settings.client.advertise_named.clone());
     let mut continues = None;
+
     // Accept now, so that requests before registration get 503 instead of hanging.
     let mut front = JoinSet::new();
     front.spawn(critical("client-listener", headwater_node_http::listen(client, parts.frontend.clone())));
+
     loop {
         parts.phase.send_replace(Phase::Registering);
         let (session, may_serve) = match start_session(parts, started, epoch, continues, stop.as_mut())
@@ -152,9 +154,11 @@ pub async fn serve(
             if let Some(exit) = exit_code(parts, End::Over(why), session)? {
                 return Ok(exit);
             }
-            (continues, epoch) = (Some(session.epoch), next_epoch(parts, session));
+            continues = Some(session.epoch);
+            epoch = next_epoch(parts, session);
             continue;
         }
+
         parts.warn_of_ignored_flags();
         // Before the node is ready, because the operator may then remove the old secret.
         parts.subscriptions.reseal_key().await;
@@ -164,6 +168,7 @@ pub async fn serve(
         if let Some(responder) = &started.responder {
             tasks.spawn(responder.clone().complete(parts.clone()));
         }
+
         let Some(end) = session_ends(parts, &streams, stop.as_mut()).await else {
             started.audit.before_stop().await;
             let timeout = parts.settings.process.drain_timeout;
@@ -176,6 +181,7 @@ pub async fn serve(
             archive::flush(parts).await;
             return Ok(Exit::Done);
         };
+
         tasks.shutdown().await;
         if let End::Loss(error) = &end {
             tracing::error!(%error, "a store has lost data; committing the open streams and exiting");
@@ -185,6 +191,7 @@ pub async fn serve(
         }
         parts.phase.send_replace(Phase::Registering);
         abandon_streams(parts).await;
+
         // A single node has no peer that could have sealed its WAL.
         if parts.settings.mode().restores_itself()
             && matches!(end, End::Over(None))
@@ -195,7 +202,8 @@ pub async fn serve(
         if let Some(exit) = exit_code(parts, end, session)? {
             return Ok(exit);
         }
-        (continues, epoch) = (Some(session.epoch), next_epoch(parts, session));
+        continues = Some(session.epoch);
+        epoch = next_epoch(parts, session);
     }
 }
 
@@ -245,6 +253,7 @@ async fn start_serving(
     if wal_store.is_database() || parts.stores.separate().is_some() {
         settings.commit_objects = FAST_WAL_COMMIT_OBJECTS;
     }
+
     let stream_parts = headwater_node_stream::Parts {
         log: Arc::new(parts.metadata.under(session)),
         stores: parts.stores.clone(),
@@ -257,6 +266,7 @@ async fn start_serving(
     let streams = Streams::spawn(stream_parts, settings);
     parts.streams.store(Some(Arc::new(streams.clone())));
     parts.frontend.set_streams(Some(streams.clone()));
+
     let controller = parts.controller();
     control::report_first(&controller).await;
     parts.phase.send_replace(Phase::Serving(session));
@@ -265,6 +275,7 @@ async fn start_serving(
     let address = (!parts.address.is_empty()).then(|| tracing::field::display(&parts.address));
     tracing::info!(%session, address, %peer, "serving");
     warn_of_shared_address(parts, session);
+
     let mut tasks = JoinSet::new();
     tasks.spawn(critical("control", control::run(controller.clone(), streams.clone(), session)));
     tasks.spawn(critical("store-monitor", control::watch_store(controller.clone(), streams.clone())));
@@ -323,6 +334,7 @@ async fn start_session(
 ) -> Result<SessionStart, NodeError> {
     let registration = parts.registration();
     let mut fatal = parts.metadata.fatal();
+
     let registered = async {
         parts.metadata.repair().await;
         if continues.is_some() {
@@ -332,15 +344,18 @@ async fn start_session(
         if continues.is_none() {
             Box::pin(wait_for_peers(&parts.metadata)).await;
         }
+
         store_check::verify(parts).await?;
         store_check::wal_store::verify(parts, None).await?;
         if continues.is_none() {
             Box::pin(check_predecessor(parts, started, epoch)).await?;
         }
+
         let store = parts.stores.wal();
         let session = register(&parts.env, &parts.metadata, store, &registration, epoch, continues).await?;
         parts.frontend.process_routes().started.set();
         headwater_env::fail_point!("start.registered");
+
         if !wal_store::record(parts, session).await? {
             return Ok(SessionStart::Ended(session));
         }
@@ -349,6 +364,7 @@ async fn start_session(
         }
         Ok(SessionStart::Registered(session))
     };
+
     tokio::select! {
         biased;
         why = fatal.wait_for(Option::is_some) => Err(NodeError::Fatal(reason(why.ok().as_deref()))),
@@ -461,6 +477,7 @@ async fn drain(parts: &Components, streams: &Streams, session: Session, until: D
         if !parts.metadata.is_single_node() {
             tracing::info!(%session, open = streams.open_count(), "shutting down: transferring streams to other nodes");
         }
+
         let mut views = parts.metadata.views();
         let mut refusals = parts.movement.watch_refusals();
         loop {
@@ -486,6 +503,7 @@ async fn drain(parts: &Components, streams: &Streams, session: Session, until: D
             }
         }
     };
+
     // Leave time to release the remaining streams.
     let limit = until.saturating_sub(clock.monotonic()) / 4 * 3;
     tokio::select! {
@@ -510,12 +528,14 @@ async fn shut_down(
     parts.phase.send_replace(Phase::Draining);
     parts.frontend.stop();
     let finished = async { tokio::join!(front.join_next(), parts.frontend.relayed_end()) };
+
     let Some(until) = until else {
         tracing::info!(%session, open = streams.open_count(), "shutting down: keeping streams for the next start");
         parts.env.timeout(SHUTDOWN_TIMEOUT, finished).await;
         streams.shutdown(Duration::ZERO).await;
         return;
     };
+
     let left = || until.saturating_sub(parts.env.clock.monotonic());
     tracing::info!(%session, open = streams.open_count(), "shutting down: flushing and releasing streams");
     parts.env.timeout(left() / 2, finished).await;
@@ -528,6 +548,7 @@ async fn shut_down(
         tracing::warn!("timed out releasing streams; the next session will recover them");
         return;
     }
+
     let retire = parts.metadata.propose(Command::Evict { session, silent: false });
     if !matches!(parts.env.timeout(SHUTDOWN_TIMEOUT, retire).await, Some(Ok(_))) {
         tracing::debug!("failed to retire the session");

@@ -81,6 +81,7 @@ pub async fn register(
     let mut retries = Retries::new(env, "waiting for a quorum", RETRY_INTERVAL);
     let mut info = who.info.clone();
     let mut prepared = None;
+
     loop {
         // A removed node keeps voting until the leader lets it exit, or it is readmitted.
         metadata.wait_for(|view| !view.is_removed(who.node)).await;
@@ -98,6 +99,7 @@ pub async fn register(
                     WalFormat::Objects
                 }
             };
+
             match store.anchor_log(session, who.nonce, info.wal).await {
                 Ok(()) => {}
                 Err(StoreError::Taken { .. }) => {
@@ -106,11 +108,13 @@ pub async fn register(
                 }
                 Err(error) => return Err(SessionError::Stopped(format!("cannot start the WAL: {error}"))),
             }
+
             prepared = Some(session);
             if let Err(error) = metadata.record_epoch(epoch.0).await {
                 tracing::warn!(%error, "failed to record the session's epoch in the data directory");
             }
         }
+
         let register = Register { session, nonce: who.nonce, continues, info: info.clone() };
         match metadata.register(register).await {
             Ok(()) => return Ok(session),

@@ -81,6 +81,7 @@ impl Credentials {
     ) -> Result<Vec<&'static str>, ConfigError> {
         let dropped = self.missing_in(settings, successor);
         let is_kept = |kind: &'static str, text: &[u8]| Grant::new(kind, text).is_in(successor);
+
         self.app_tokens.retain(|token| is_kept(APP_TOKEN, token.as_bytes()));
         self.admin_read_token.take_if(|token| !is_kept(ADMIN_READ_TOKEN, token.as_bytes()));
         self.secondary_secret.take_if(|secret| !is_kept(CLUSTER_SECRET, secret.as_slice()));
@@ -90,6 +91,7 @@ impl Credentials {
             self.admin_token = Some(format!("{:032x}{:032x}", env.entropy.u128(), env.entropy.u128()));
             self.is_admin_locked = true;
         }
+
         // The application would get 401 and give up, whereas it retries a 503.
         let rejects_application = dropped.contains(&APP_TOKEN)
             && self.app_tokens.is_empty()

@@ -128,6 +128,7 @@ impl Settings {
                 "--single needs --auto-restore, which is turned off; remove one of the two settings",
             );
         }
+
         // These checks do not depend on the port, so they can run before binding.
         self.advertise_for(self.client.listen)?;
         if !self.detects_peer_address() {
@@ -136,6 +137,7 @@ impl Settings {
         if self.mode().restores_itself() {
             self.check_single_node()?;
         }
+
         if self.cluster.evict_after < Duration::from_secs(1) {
             let given = show_duration(self.cluster.evict_after);
             return invalid(format!("--evict-after {given} is too short: the minimum is 1s"));
@@ -157,6 +159,7 @@ impl Settings {
                 return invalid(format!("{flag} must be greater than 0"));
             }
         }
+
         if self.storage.store.starts_with("memory:") && !self.cluster.join.is_empty() {
             return invalid("--join requires a shared store, but memory:// is local to one process");
         }
@@ -166,6 +169,7 @@ impl Settings {
         if self.wal_store().is_some_and(|url| url.len() > MAX_WAL_STORE_URL) {
             return invalid(format!("--wal-store must be at most {MAX_WAL_STORE_URL} bytes long"));
         }
+
         self.check_secrets()?;
         raft_heartbeat(self.cluster.evict_after, self.cluster.peer_rtt)?;
         addresses::by_name(&self.client.advertise_named)?;

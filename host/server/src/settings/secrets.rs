@@ -52,6 +52,7 @@ impl Settings {
                 self.admin.admin
             ));
         }
+
         if self.admin.public_admin && !self.has(Secret::AdminToken) {
             return invalid(
                 "--public-admin requires an admin token: run `openssl rand -hex 32`, and set HEADWATER_ADMIN_TOKEN \
@@ -65,12 +66,14 @@ impl Settings {
                 return invalid(format!("{} requires {}", settings_of(dependent), settings_of(main)));
             }
         }
+
         let app_token = Secret::ALL.into_iter().find(|secret| secret.is_app_token() && self.has(*secret));
         if let Some(app_token) = app_token
             && !self.access.is_required()
         {
             return invalid(format!("{} has no effect without --auth required", settings_of(app_token)));
         }
+
         let has_credential = app_token.is_some() || self.has(Secret::AdminToken) || self.access.has_jwks();
         if self.mode().is_container() && !self.explicit.auth && self.access.is_required() && !has_credential {
             return invalid(

@@ -152,6 +152,7 @@ pub async fn peers(
     let is_other = |(node, address): &(NodeId, String)| {
         *node != dir.node() || (may_be_joining && Some(address) != own_address.as_ref())
     };
+
     let started = env.clock.monotonic();
     loop {
         let stored = retry(env, || store.peers()).await?;
@@ -161,6 +162,7 @@ pub async fn peers(
                 peers.push(address);
             }
         }
+
         if !peers.is_empty() || start != Start::Join {
             return Ok(peers);
         }

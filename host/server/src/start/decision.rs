@@ -3,6 +3,15 @@
 use crate::settings::Mode;
 use headwater_raft::ClusterId;
 
+/// Decides how a node starts.
+pub fn decide(facts: &Facts) -> Decision {
+    match (facts.mode, facts.latest) {
+        (Mode::AutoRestore | Mode::Container, _) => as_single_node(facts),
+        (_, Some(latest)) => in_cluster(facts.directory, latest),
+        (mode, None) => on_empty_store(facts.directory, mode),
+    }
+}
+
 /// Everything that the decision depends on.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts {
@@ -76,15 +85,6 @@ pub enum Refusal {
     Outrun,
 }
 
-/// Decides how a node starts.
-pub fn decide(facts: &Facts) -> Decision {
-    match (facts.mode, facts.latest) {
-        (Mode::AutoRestore | Mode::Container, _) => as_single_node(facts),
-        (_, Some(latest)) => in_cluster(facts.directory, latest),
-        (mode, None) => on_empty_store(facts.directory, mode),
-    }
-}
-
 fn in_cluster(directory: Directory, latest: ClusterId) -> Decision {
     match directory {
         Directory::Empty => Decision::Join(Some(latest)),
@@ -120,6 +120,7 @@ fn as_single_node(facts: &Facts) -> Decision {
             Decision::Refuse(Refusal::Outrun)
         };
     }
+
     let Some(latest) = facts.latest else {
         return match facts.directory {
             Directory::Member(own) | Directory::Damaged(Some(own)) => {
@@ -129,6 +130,7 @@ fn as_single_node(facts: &Facts) -> Decision {
             _ => Decision::Restore,
         };
     };
+
     let is_returning = facts.setback == Some(Setback::Replaced);
     if !facts.is_superseded {
         match facts.directory {
@@ -142,6 +144,7 @@ fn as_single_node(facts: &Facts) -> Decision {
             _ => {}
         }
     }
+
     if is_returning { Decision::Restore } else { Decision::TakeOverOrRestore }
 }
 

@@ -38,6 +38,7 @@ fn each_directory_on_each_store() {
         (Damaged(Some(OURS)), Some(OURS), [DAMAGED, DAMAGED, TakeOverOrRestore]),
         (Damaged(Some(OTHER)), Some(OURS), [DAMAGED, DAMAGED, FOREIGN]),
     ];
+
     for (directory, latest, starts) in table {
         for (mode, expected) in [Mode::Default, Mode::Join, Mode::AutoRestore].into_iter().zip(starts) {
             let facts = facts(mode, directory, latest);

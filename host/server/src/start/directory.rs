@@ -77,6 +77,7 @@ impl Preparation<'_> {
             let (plan, latest) = self.plan(&dir, &reporter).await?;
             return self.carry_out(plan, latest, dir, &reporter).await;
         }
+
         reporter.step("checking the store");
         let prepare = async {
             // These take many round trips. The probe explains a wrong setting better, so its error comes first.
@@ -99,39 +100,6 @@ impl Preparation<'_> {
         }
     }
 
-    fn describe(&self, dir: &DataDir) -> Directory {
-        if self.is_damaged {
-            let recorded = || position::recorded_cluster(self.env, &self.settings.node.data);
-            return Directory::Damaged(dir.cluster().or_else(recorded));
-        }
-        match dir.cluster() {
-            None => Directory::Empty,
-            Some(own) if dir.has_log() => Directory::Member(own),
-            Some(own) if dir.is_founder() => Directory::Bootstrapping(own),
-            Some(own) if dir.has_snapshot() => Directory::Restored(own),
-            Some(own) => Directory::Joining(own),
-        }
-    }
-
-    async fn gather(&self, dir: &DataDir, latest: Option<Generation>) -> Result<Facts, NodeError> {
-        let directory = self.describe(dir);
-        let mut is_superseded = false;
-        if let Directory::Member(own) | Directory::Restored(own) | Directory::Damaged(Some(own)) = directory
-            && self.settings.mode().restores_itself()
-            && latest.is_some()
-        {
-            let archive = Archive::new(&self.stores.main, own);
-            is_superseded = retry(self.env, || archive.is_superseded()).await?;
-        }
-        Ok(Facts {
-            mode: self.settings.mode(),
-            directory,
-            latest: latest.map(|generation| ClusterId(generation.cluster)),
-            is_superseded,
-            setback: self.setback,
-        })
-    }
-
     /// Returns the plan and the store's latest generation. Fences nothing.
     async fn plan(
         &self,
@@ -147,9 +115,44 @@ impl Preparation<'_> {
             let archive = Archive::new(&self.stores.main, cluster);
             position::check(self.env, &self.settings.node.data, cluster, &archive).await?;
         }
+
         match self.check(decide(&facts), latest, reporter).await {
             Ok(plan) => Ok((plan, latest)),
             Err(error) => Err(self.explain(error, latest).await),
+        }
+    }
+
+    async fn gather(&self, dir: &DataDir, latest: Option<Generation>) -> Result<Facts, NodeError> {
+        let directory = self.describe(dir);
+        let mut is_superseded = false;
+        if let Directory::Member(own) | Directory::Restored(own) | Directory::Damaged(Some(own)) = directory
+            && self.settings.mode().restores_itself()
+            && latest.is_some()
+        {
+            let archive = Archive::new(&self.stores.main, own);
+            is_superseded = retry(self.env, || archive.is_superseded()).await?;
+        }
+
+        Ok(Facts {
+            mode: self.settings.mode(),
+            directory,
+            latest: latest.map(|generation| ClusterId(generation.cluster)),
+            is_superseded,
+            setback: self.setback,
+        })
+    }
+
+    fn describe(&self, dir: &DataDir) -> Directory {
+        if self.is_damaged {
+            let recorded = || position::recorded_cluster(self.env, &self.settings.node.data);
+            return Directory::Damaged(dir.cluster().or_else(recorded));
+        }
+        match dir.cluster() {
+            None => Directory::Empty,
+            Some(own) if dir.has_log() => Directory::Member(own),
+            Some(own) if dir.is_founder() => Directory::Bootstrapping(own),
+            Some(own) if dir.has_snapshot() => Directory::Restored(own),
+            Some(own) => Directory::Joining(own),
         }
     }
 
@@ -182,6 +185,7 @@ impl Preparation<'_> {
         })
     }
 
+    /// Changes the directory and the store as the plan says.
     async fn carry_out(
         &self,
         plan: Plan,
@@ -193,12 +197,14 @@ impl Preparation<'_> {
         let is_new = latest.is_none() && !matches!(plan, Plan::Refuse(_));
         let initial_policy =
             InitialPolicy::prepare(self.env, self.policies, &self.settings.policy, is_new).await?;
+
         let mut restored = None;
         let mut stores = self.stores.clone();
         if matches!(plan, Plan::TakeOver(_) | Plan::Restore(_)) {
             stores = self.check_settings(&plan, latest, &dir).await?;
             dir = self.empty(dir, reporter).await?;
         }
+
         headwater_env::fail_point!("start.planned");
         let start = match plan {
             Plan::Resume { is_restored } => Start::Resume { is_restored },
@@ -220,6 +226,7 @@ impl Preparation<'_> {
             }
             Plan::Refuse(refusal) => return Err(self.refuse(refusal)),
         };
+
         let number = latest.map_or(0, |latest| latest.number);
         let cluster = dir.cluster().ok_or(StartError::NothingToJoin)?.0;
         let generation = restored.map_or(Generation { number, cluster }, |restored| restored.generation);
@@ -234,6 +241,7 @@ impl Preparation<'_> {
         dir: &DataDir,
     ) -> Result<Stores, NodeError> {
         self.try_peer_address().await?;
+
         // An empty store has no id yet that the WAL store could record, and nothing to fence.
         let (Some(url), Some(_)) = (self.settings.wal_store(), latest) else {
             return Ok(self.stores.clone());
@@ -268,6 +276,7 @@ impl Preparation<'_> {
             );
             return Ok(dir);
         }
+
         if dir.has_log() {
             reporter.step("discarding the outdated data directory");
         }
@@ -284,17 +293,20 @@ impl Preparation<'_> {
         if latest.is_none() {
             reporter.step("bootstrapping a new cluster, because the store is empty");
         }
+
         // The previous process may still serve until it is fenced.
         policy_sync::compile_active(self.env, self.policies, restore.state()).await;
         if restore.state().sessions().next().is_some() {
             dir = space::check_for_restore(self.env, &self.settings.node.data, dir, restore.state()).await?;
         }
+
         let next = restore.next_generation();
         self.declare(&restore, latest, next).await?;
         // All checks have passed, and the rest can take long. A new cluster has yet to open its WAL store.
         if latest.is_some() {
             self.started.set();
         }
+
         let successor = self.successor(latest);
         match successor.restore(next, restore, dir, &|step| reporter.step(step)).await {
             Ok((dir, restored)) => {
@@ -320,6 +332,7 @@ impl Preparation<'_> {
         {
             return Err(StartFailure::Outrun);
         }
+
         let declaration = Declaration {
             process: self.nonce,
             cluster: next.cluster,

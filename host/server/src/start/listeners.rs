@@ -35,10 +35,12 @@ pub async fn open(
         Some(sockets) => sockets.clone(),
         None => kept.insert(Sockets::bind(env, settings).await?).clone(),
     };
+
     let client: Arc<dyn Listener> = tls.secure(Box::new(sockets.client)).into();
     client.limit_unsent(crate::memory::max_unsent(settings.process.memory_limit.budget()));
     let address = tls.advertise(settings, client.local())?;
     tls.spawn_reloaders(tasks);
+
     let admin_settings = headwater_node_admin::Settings {
         token: credentials.admin_token.clone(),
         read_token: credentials.admin_read_token.clone(),
@@ -48,6 +50,7 @@ pub async fn open(
     let admin = admin_settings.build(env.clone());
     let public_admin = if credentials.is_admin_public { admin.public() } else { None };
     let process = ProcessRoutes { started: sockets.started, admin: public_admin };
+
     let mut unavailable = JoinSet::new();
     unavailable.spawn(listen_without_node(client.clone(), env.clone(), process.clone()));
     let admin_listener = tls.secure(Box::new(sockets.admin));

@@ -15,6 +15,7 @@ pub async fn detect(env: &Env, settings: &mut Settings) -> Result<(), ConfigErro
     if !settings.detects_peer_address() {
         return Ok(());
     }
+
     let listen = settings.cluster.peer;
     let lookup = async {
         let name = crate::input::read_text(env, Path::new(HOST_NAME_FILE))?;
@@ -31,6 +32,7 @@ pub async fn detect(env: &Env, settings: &mut Settings) -> Result<(), ConfigErro
             )));
         }
     };
+
     if ip.is_loopback() && settings.mode().is_container() {
         tracing::info!(
             "this host's name has only a loopback address, so a container on another host restores instead of \

@@ -51,7 +51,7 @@ pub fn start(
     })
 }
 
-/// Binds `sockets`, unless an earlier attempt has.
+/// Makes one attempt to start a node. Binds `sockets`, unless an earlier attempt has.
 pub(crate) async fn run_stages(
     mut settings: Settings,
     env: Env,
@@ -64,6 +64,7 @@ pub(crate) async fn run_stages(
     peer_address::detect(&env, &mut settings).await?;
     settings.storage.max_open =
         memory::max_open(settings.storage.max_open, settings.process.memory_limit.budget());
+
     let node = settings.node_id();
     let epoch = Epoch(env.now_ms());
     let resolver = Arc::new(Resolver::new(env.clone()));
@@ -74,15 +75,18 @@ pub(crate) async fn run_stages(
     let traces =
         Tracer::start_if_enabled(&env, node, telemetry.otlp_endpoint.clone(), telemetry.otlp_sample_ratio);
     let (tracer, traces) = traces.map_err(|error| ConfigError(format!("{error:#}")))?.unzip();
+
+    // Lock the data directory, and respond to probes from here on.
     let peer_env = credentials.tls.peer_env(&resolving_env);
     let (dir, is_damaged) = open_directory(&peer_env, &settings, setback)?;
-    let policies = Arc::new(policies(&env, &settings.node.data)?);
+    let policies = Arc::new(open_policies(&env, &settings.node.data)?);
     let nonce = env.entropy.u128();
     let mut tasks = JoinSet::new();
     let listeners = listeners::open(&settings, &env, &credentials, &mut tasks, sockets).await?;
     let process = listeners.process.clone();
     let mut startup = Startup { settings, env, peer_env, credentials, policies, nonce, process, tasks };
 
+    // Decide how to start, and bring the directory in line with the store.
     let stores = open_store(&startup.settings, &startup.env, stores)?;
     history.responder = startup.start_responder(&stores.main, history);
     let Prepared { dir, start, generation, stores, restored, mut initial_policy } =
@@ -93,11 +97,13 @@ pub(crate) async fn run_stages(
     }
     startup.check_credentials(&stores.main, history).await?;
     headwater_env::fail_point!("start.prepared");
+
     let storage = startup.open_storage(&dir, stores, start).await?;
     // A node of a larger cluster may now wait for the others, for any length of time.
     if !startup.settings.mode().restores_itself() {
         startup.process.started.set();
     }
+
     initial_policy.is_founder = dir.is_founder() || startup.settings.mode().restores_itself();
     // A restore has fenced all other processes, whatever their clocks said.
     let epoch = restored.map_or(epoch, |restored| epoch.max(Epoch(restored.highest.0 + 1)));
@@ -106,10 +112,12 @@ pub(crate) async fn run_stages(
         Err(error) => return Err(startup.classify(error, start, storage.cluster)),
     };
     headwater_env::fail_point!("start.joined");
+
     let epoch = session::first_epoch(epoch, &member.metadata);
     let subscriptions = startup.subscriptions(&member, listeners.address.clone());
     let frontend = startup.start_frontend(&member, subscriptions.clone(), auth, tracer);
 
+    // Nothing fails any more: assemble the node.
     let Startup { settings, env, credentials, mut tasks, .. } = startup;
     let parts = Arc::new(Components {
         node,
@@ -134,21 +142,17 @@ pub(crate) async fn run_stages(
     for (name, reason) in credentials.weak {
         parts.notices.weak_secret(name, reason);
     }
+
     let archiver = Archiver::new(storage.archive, parts.metadata.clone());
     let audit = Audit::new(parts.clone(), archiver.clone(), generation);
-    tasks.spawn(critical("archiver", archive::run(parts.clone(), archiver.clone())));
-    if let MemoryLimit::Bytes(limit) = parts.settings.process.memory_limit {
-        tasks.spawn(critical("memory-relief", memory::relieve(parts.clone(), limit)));
-    }
-    tasks.spawn(publish(parts.clone(), member.peer_address));
-    if parts.settings.mode().restores_itself() {
-        tasks.spawn(archive::clean_up(parts.clone()));
-    }
+    spawn_upkeep(&mut tasks, &parts, &archiver, member.peer_address);
+
     let admin_state = parts.admin_state();
     let service = LocalService::new(&parts, Some(admin_state.diagnosis.clone()));
     headwater_node_peer::register(&member.transport, Arc::new(service), member.watermarks);
     tasks.spawn(critical("diagnosis", admin_state.diagnosis.clone().monitor()));
     admin_state.attach_to(&listeners.admin);
+
     Ok(Node {
         parts,
         client: listeners.client,
@@ -181,12 +185,14 @@ pub(crate) async fn stand_by(
     let settings = &mut settings.clone();
     peer_address::detect(env, settings).await?;
     let credentials = Credentials::load(settings, env)?;
+
     let mut tasks = JoinSet::new();
     let listeners = listeners::open(settings, env, &credentials, &mut tasks, sockets).await?;
     // A platform must not retire the container that works for one that is held.
     if hold.is_none() {
         listeners.process.started.set();
     }
+
     let stores = open_store(settings, env, stores)?;
     standby::wait(&stores, settings, history, hold).await;
     Ok(())
@@ -244,20 +250,6 @@ impl Startup {
         Some(responder)
     }
 
-    /// Fails if another process has dropped a credential while this one was returning. All others are fenced by now.
-    async fn check_credentials(&self, store: &Store, history: &History) -> Result<(), StartFailure> {
-        if history.is_fresh() {
-            return Ok(());
-        }
-        let starts = retry(&self.env, || Starts::read(store)).await?;
-        match history.find_successor(&starts) {
-            Some(last) if !self.credentials.missing_in(&self.settings, last).is_empty() => {
-                Err(StartFailure::Outrun)
-            }
-            _ => Ok(()),
-        }
-    }
-
     async fn prepare(
         &self,
         dir: DataDir,
@@ -281,6 +273,136 @@ impl Startup {
         headwater_env::boxed(|| preparation.run(dir)).await
     }
 
+    /// Fails if another process has dropped a credential while this one was returning. All others are fenced by now.
+    async fn check_credentials(&self, store: &Store, history: &History) -> Result<(), StartFailure> {
+        if history.is_fresh() {
+            return Ok(());
+        }
+        let starts = retry(&self.env, || Starts::read(store)).await?;
+        match history.find_successor(&starts) {
+            Some(last) if !self.credentials.missing_in(&self.settings, last).is_empty() => {
+                Err(StartFailure::Outrun)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Finds the peers, and compares the archive with the data directory, unless this process has just written both.
+    async fn open_storage(
+        &self,
+        dir: &DataDir,
+        mut stores: Stores,
+        start: Start,
+    ) -> Result<Storage, NodeError> {
+        let Startup { settings, env, .. } = self;
+        let cluster = dir.cluster().ok_or(StartError::NothingToJoin)?;
+        let store = stores.main.scoped_to(cluster.0);
+
+        let mut peers = Vec::new();
+        let mut reached = None;
+        if start != Start::Restore {
+            peers =
+                archive::with_restore_hint(env, bootstrap::peers(env, dir, &store, settings, start)).await?;
+            reached = archive::committed(env, &store, &settings.node.data, cluster).await?;
+        }
+
+        stores.main = store;
+        if let Some(url) = settings.wal_store()
+            && stores.separate().is_none()
+        {
+            stores = wal_store::open(env, &stores, url, dir.has_log()).await?;
+        }
+
+        let archive = Archive::new(&stores.main, cluster).with_scratch(self.settings.node.data.clone());
+        Ok(Storage { cluster, archive, stores, peers, reached })
+    }
+
+    /// Starts the peer transport and Raft, and joins the cluster if necessary.
+    async fn start_raft(
+        &mut self,
+        mut dir: DataDir,
+        storage: &Storage,
+        epoch: Epoch,
+        start: Start,
+    ) -> Result<Member, NodeError> {
+        let Startup { settings, env, peer_env, credentials, tasks, .. } = self;
+        let policies = self.policies.clone();
+        let streams = Arc::new(ArcSwapOption::empty());
+        let watermarks = Arc::new(Watermarks::default());
+        let movement = Arc::new(Movement::default());
+
+        let transport_settings = headwater_node_transport::Settings {
+            secret: credentials.secret.clone(),
+            secondary_secret: credentials.secondary_secret.clone(),
+            auth_timeout: settings.cluster.evict_after,
+        };
+        let transport = Transport::new(peer_env.clone(), dir.begin_process(epoch.0)?, transport_settings);
+
+        // Peers reach this node while Raft starts, which can take long. Later stages replace both handlers.
+        let service = LocalService {
+            policies: policies.clone(),
+            streams: streams.clone(),
+            movement: movement.clone(),
+            stores: storage.stores.clone(),
+            metadata: None,
+            subscriptions: None,
+            diagnosis: None,
+        };
+        headwater_node_peer::register(&transport, Arc::new(service), watermarks.clone());
+        headwater_node_http::register_starting(&transport);
+
+        let callbacks = Arc::new(NodeCallbacks {
+            policies: policies.clone(),
+            store: storage.stores.main.clone(),
+            env: env.clone(),
+            compiled: Arc::default(),
+        });
+
+        let lock = dir.lock();
+        dir.set_cache_bytes(settings.process.memory_limit.budget().metadata_cache() as usize);
+        let archive = storage.archive.clone();
+        dir.set_archive(Arc::new(move |sink| {
+            let archive = archive.clone();
+            Box::pin(async move { archive.load_into(sink).await.map(|it| it.state).map_err(Into::into) })
+        }));
+
+        let mut raft = settings.raft(storage.peers.clone())?;
+        raft.reached = storage.reached;
+        raft.is_restored = start.is_restored();
+        let metadata = Metadata::open(
+            dir,
+            raft,
+            transport.clone(),
+            peer_env.clone(),
+            policies.clone(),
+            callbacks.clone(),
+        )
+        .await?;
+
+        let peer_address = settings.advertise_peer_for(metadata.listening())?;
+        let compiled = callbacks.compiled.clone();
+        let follow = policy_sync::follow(
+            env.clone(),
+            metadata.clone(),
+            policies.clone(),
+            compiled.clone(),
+            settings.node_id(),
+        );
+        tasks.spawn(critical("policy-sync", follow));
+
+        Ok(Member {
+            metadata,
+            transport,
+            peer_address,
+            policies,
+            streams,
+            watermarks,
+            movement,
+            lock,
+            compiled,
+        })
+    }
+
     /// Finds out whether a single node can do without the directory with which Raft has failed to start.
     fn classify(&self, error: NodeError, start: Start, cluster: ClusterId) -> StartFailure {
         let NodeError::Start(cause) = &error else { return StartFailure::Failed(error) };
@@ -299,112 +421,6 @@ impl Startup {
             Some(setback) => StartFailure::Setback(setback, error),
             None => StartFailure::Failed(error),
         }
-    }
-
-    /// Finds the peers, and compares the archive with the data directory, unless this process has just written both.
-    async fn open_storage(
-        &self,
-        dir: &DataDir,
-        mut stores: Stores,
-        start: Start,
-    ) -> Result<Storage, NodeError> {
-        let Startup { settings, env, .. } = self;
-        let cluster = dir.cluster().ok_or(StartError::NothingToJoin)?;
-        let store = stores.main.scoped_to(cluster.0);
-        let mut peers = Vec::new();
-        let mut reached = None;
-        if start != Start::Restore {
-            peers =
-                archive::with_restore_hint(env, bootstrap::peers(env, dir, &store, settings, start)).await?;
-            reached = archive::committed(env, &store, &settings.node.data, cluster).await?;
-        }
-        stores.main = store;
-        if let Some(url) = settings.wal_store()
-            && stores.separate().is_none()
-        {
-            stores = wal_store::open(env, &stores, url, dir.has_log()).await?;
-        }
-        let archive = Archive::new(&stores.main, cluster).with_scratch(self.settings.node.data.clone());
-        Ok(Storage { cluster, archive, stores, peers, reached })
-    }
-
-    /// Starts the peer transport and Raft, and joins the cluster if necessary.
-    async fn start_raft(
-        &mut self,
-        mut dir: DataDir,
-        storage: &Storage,
-        epoch: Epoch,
-        start: Start,
-    ) -> Result<Member, NodeError> {
-        let Startup { settings, env, peer_env, credentials, tasks, .. } = self;
-        let policies = self.policies.clone();
-        let streams = Arc::new(ArcSwapOption::empty());
-        let watermarks = Arc::new(Watermarks::default());
-        let movement = Arc::new(Movement::default());
-        let transport_settings = headwater_node_transport::Settings {
-            secret: credentials.secret.clone(),
-            secondary_secret: credentials.secondary_secret.clone(),
-            auth_timeout: settings.cluster.evict_after,
-        };
-        let transport = Transport::new(peer_env.clone(), dir.begin_process(epoch.0)?, transport_settings);
-        // Peers reach this node while Raft starts, which can take long. Later stages replace both handlers.
-        let service = LocalService {
-            policies: policies.clone(),
-            streams: streams.clone(),
-            movement: movement.clone(),
-            stores: storage.stores.clone(),
-            metadata: None,
-            subscriptions: None,
-            diagnosis: None,
-        };
-        headwater_node_peer::register(&transport, Arc::new(service), watermarks.clone());
-        headwater_node_http::register_starting(&transport);
-        let callbacks = Arc::new(NodeCallbacks {
-            policies: policies.clone(),
-            store: storage.stores.main.clone(),
-            env: env.clone(),
-            compiled: Arc::default(),
-        });
-        let lock = dir.lock();
-        dir.set_cache_bytes(settings.process.memory_limit.budget().metadata_cache() as usize);
-        let archive = storage.archive.clone();
-        dir.set_archive(Arc::new(move |sink| {
-            let archive = archive.clone();
-            Box::pin(async move { archive.load_into(sink).await.map(|it| it.state).map_err(Into::into) })
-        }));
-        let mut raft = settings.raft(storage.peers.clone())?;
-        raft.reached = storage.reached;
-        raft.is_restored = start.is_restored();
-        let metadata = Metadata::open(
-            dir,
-            raft,
-            transport.clone(),
-            peer_env.clone(),
-            policies.clone(),
-            callbacks.clone(),
-        )
-        .await?;
-        let peer_address = settings.advertise_peer_for(metadata.listening())?;
-        let compiled = callbacks.compiled.clone();
-        let follow = policy_sync::follow(
-            env.clone(),
-            metadata.clone(),
-            policies.clone(),
-            compiled.clone(),
-            settings.node_id(),
-        );
-        tasks.spawn(critical("policy-sync", follow));
-        Ok(Member {
-            metadata,
-            transport,
-            peer_address,
-            policies,
-            streams,
-            watermarks,
-            movement,
-            lock,
-            compiled,
-        })
     }
 
     fn subscriptions(&self, member: &Member, address: String) -> Subscriptions {
@@ -439,6 +455,7 @@ impl Startup {
         if let Some(auth) = &auth {
             tasks.spawn(critical("authenticator", auth.clone().run()));
         }
+
         let dependencies = headwater_node_http::Dependencies {
             node: settings.node_id(),
             log: Arc::new(metadata.clone()),
@@ -452,6 +469,7 @@ impl Startup {
             process: self.process.clone(),
         };
         let frontend = dependencies.build(settings.frontend());
+
         tasks.spawn(critical("auth-outages", frontend.report_auth_outages()));
         if let MemoryLimit::Bytes(limit) = settings.process.memory_limit {
             tasks.spawn(critical("memory-monitor", memory::monitor(env.clone(), limit, frontend.clone())));
@@ -473,15 +491,6 @@ fn load_credentials(settings: &Settings, env: &Env, history: &History) -> Result
     Ok(credentials)
 }
 
-fn open_store(settings: &Settings, env: &Env, stores: Option<Stores>) -> Result<Stores, NodeError> {
-    let mut stores = match stores {
-        Some(stores) => stores,
-        None => Store::open(&settings.storage.store, env.clone())?.into(),
-    };
-    stores.main = stores.main.with_memory(settings.process.memory_limit.budget());
-    Ok(stores)
-}
-
 /// Also returns whether the directory is damaged, which only a single node can make up for.
 fn open_directory(
     env: &Env,
@@ -496,20 +505,41 @@ fn open_directory(
     }
 }
 
-fn policies(env: &Env, data: &std::path::Path) -> Result<Policies, NodeError> {
+fn open_store(settings: &Settings, env: &Env, stores: Option<Stores>) -> Result<Stores, NodeError> {
+    let mut stores = match stores {
+        Some(stores) => stores,
+        None => Store::open(&settings.storage.store, env.clone())?.into(),
+    };
+    stores.main = stores.main.with_memory(settings.process.memory_limit.budget());
+    Ok(stores)
+}
+
+fn open_policies(env: &Env, data: &std::path::Path) -> Result<Policies, NodeError> {
     let code = headwater_policy::CompilationCache::open(env, &data.join("policies"));
+    if let Err(error) = &code {
+        tracing::warn!(%error, "cannot open the policy cache; policies will be compiled at every start");
+    }
+
     let options = headwater_policy::Options {
         // Continuing could make this node's state diverge.
         on_host_failure: Arc::new(|failure| {
             headwater_env::stderr::exit_with(1, &format!("{failure}; exiting"));
         }),
         clock: env.clock.clone(),
-        code: code
-            .inspect_err(
-                |error| tracing::warn!(%error, "cannot open the policy cache; policies will be compiled at every start"),
-            )
-            .ok(),
+        code: code.ok(),
         ..headwater_policy::Options::default()
     };
     Policies::new(options).map_err(|e| NodeError::Policies(e.to_string()))
+}
+
+/// Starts the tasks that look after the archive, the memory and this node's address in the store.
+fn spawn_upkeep(tasks: &mut JoinSet<()>, parts: &Arc<Components>, archiver: &Archiver, peer_address: String) {
+    tasks.spawn(critical("archiver", archive::run(parts.clone(), archiver.clone())));
+    if let MemoryLimit::Bytes(limit) = parts.settings.process.memory_limit {
+        tasks.spawn(critical("memory-relief", memory::relieve(parts.clone(), limit)));
+    }
+    tasks.spawn(publish(parts.clone(), peer_address));
+    if parts.settings.mode().restores_itself() {
+        tasks.spawn(archive::clean_up(parts.clone()));
+    }
 }

@@ -77,34 +77,10 @@ impl Responder {
         let Some(hold) = Hold::find(starts, &self.0.fingerprint, store.env().now_ms()) else {
             return Ok(None);
         };
+
         let has_fallback = starts.last_served().is_some_and(|last| last.is_return)
             || retry(store.env(), || Probe::read(store)).await?.is_some_and(|probe| !probe.is_from_restore);
         Ok(has_fallback.then_some(hold))
-    }
-
-    pub(super) fn epoch_at_start(&self) -> Option<Epoch> {
-        Some(self.0.earlier.get()?.last_served().and_then(|last| last.served).unwrap_or(Epoch(0)))
-    }
-
-    pub(super) fn served_nonce(&self) -> Option<u128> {
-        let record = self.declared()?.record;
-        record.served.map(|_| record.declaration.process)
-    }
-
-    fn declared(&self) -> Option<Declared> {
-        self.0.declared.borrow().clone()
-    }
-
-    fn update(&self, change: impl FnOnce(&mut Declared)) {
-        self.0.declared.send_modify(|declared| {
-            if let Some(declared) = declared {
-                change(declared);
-            }
-        });
-    }
-
-    fn now(&self) -> Duration {
-        self.0.store.env().clock.monotonic()
     }
 
     /// Promises to answer from now on. Must precede whatever replaces the previous process.
@@ -117,6 +93,7 @@ impl Responder {
         let store = &self.0.store;
         let earlier = self.0.earlier.get_or_init(Starts::default);
         let record = self.new_record(declaration, earlier.next_number());
+
         let first_answer = async {
             let is_watched = has_predecessor || !matches!(Probe::read(store).await, Ok(None));
             if is_watched {
@@ -128,6 +105,7 @@ impl Responder {
         // The next start prunes what this one cannot.
         let (created, is_watched, _) = join3(create, first_answer, earlier.prune(store)).await;
         created?;
+
         let stage_timeout = STAGE_TIMEOUT + Duration::from_secs(streams / STREAMS_PER_SECOND);
         self.0.declared.send_replace(Some(Declared {
             record,
@@ -172,6 +150,7 @@ impl Responder {
         if self.0.node.set(Arc::downgrade(parts)).is_err() {
             return;
         }
+
         self.update(|declared| declared.record.served = Some(epoch));
         let Some(Declared { record, .. }) = self.declared() else { return };
         while let Err(why) = self.unless_full(record.update(&self.0.store).await) {
@@ -195,6 +174,7 @@ impl Responder {
         if record.served.is_none() || record.is_complete {
             return true;
         }
+
         record.is_complete = true;
         let is_written = record.update(&self.0.store).await.is_ok();
         self.update(|declared| declared.record.is_complete |= is_written);
@@ -207,6 +187,7 @@ impl Responder {
         let own = record.declaration;
         let store = &self.0.store;
         let (Ok(probe), Ok(last)) = join(Probe::read(store), Answer::read(store)).await else { return };
+
         let is_wanted = match last.map(|last| last.declaration) {
             Some(last) if last == own => true,
             Some(last) if last.after > own.after => false,
@@ -217,27 +198,23 @@ impl Responder {
         }
     }
 
-    /// Returns whether the answer was written.
-    async fn answer(&self, declaration: Declaration, status: Status, probe: Option<Probe>) -> bool {
-        let count = self.0.store.env().entropy.u64();
-        let answer = Answer { declaration, count, status: Some(status), probe };
-        answer.write(&self.0.store).await.is_ok()
-    }
-
     /// Answers until cancelled.
     pub async fn run(self) {
         // The sender lives in `self`, so this cannot fail.
         let _ = self.0.declared.subscribe().wait_for(Option::is_some).await.map(drop);
+
         let store = &self.0.store;
         let mut is_starting = true;
         let mut answered = None;
         let mut answers = 0_u32;
         let mut unchanged_polls = 0;
+
         loop {
             store.env().clock.sleep(if is_starting { STARTING_INTERVAL } else { POLL_INTERVAL }).await;
             let Ok(probe) = Probe::read(store).await else { continue };
             let Some(declared) = self.declared() else { continue };
             let Some(status) = self.status(&declared).await else { continue };
+
             let is_new = probe.is_some() && probe != answered;
             if is_new || (is_starting && (declared.is_watched || probe.is_some())) {
                 if !self.answer(declared.record.declaration, status, probe).await {
@@ -267,6 +244,38 @@ impl Responder {
             Some(node) => can_serve(&*node.upgrade()?).await.then_some(Status::Serving),
             None => (self.now() < declared.stage_began + declared.stage_timeout).then_some(Status::Starting),
         }
+    }
+
+    /// Returns whether the answer was written.
+    async fn answer(&self, declaration: Declaration, status: Status, probe: Option<Probe>) -> bool {
+        let count = self.0.store.env().entropy.u64();
+        let answer = Answer { declaration, count, status: Some(status), probe };
+        answer.write(&self.0.store).await.is_ok()
+    }
+
+    pub(super) fn epoch_at_start(&self) -> Option<Epoch> {
+        Some(self.0.earlier.get()?.last_served().and_then(|last| last.served).unwrap_or(Epoch(0)))
+    }
+
+    pub(super) fn served_nonce(&self) -> Option<u128> {
+        let record = self.declared()?.record;
+        record.served.map(|_| record.declaration.process)
+    }
+
+    fn declared(&self) -> Option<Declared> {
+        self.0.declared.borrow().clone()
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Declared)) {
+        self.0.declared.send_modify(|declared| {
+            if let Some(declared) = declared {
+                change(declared);
+            }
+        });
+    }
+
+    fn now(&self) -> Duration {
+        self.0.store.env().clock.monotonic()
     }
 }
 

@@ -53,6 +53,7 @@ pub async fn wait(stores: &Stores, settings: &Settings, history: &mut History, h
             remaining.as_secs()
         ),
     }
+
     history.vacancy = None;
     let process = history.replaced.unwrap_or_else(|| env.entropy.u128());
     let held_until = hold.map(|hold| env.clock.monotonic() + hold.remaining);
@@ -66,6 +67,7 @@ pub async fn wait(stores: &Stores, settings: &Settings, history: &mut History, h
         unserved_rounds: 0,
         extra_rounds: HELD_EXTRA_ROUNDS,
     };
+
     let mut is_failing = false;
     for round in 0.. {
         match watch.round(Probe { process, round, is_from_restore: false }).await {
@@ -99,29 +101,6 @@ struct Watch<'a> {
 }
 
 impl Watch<'_> {
-    fn count_again(&mut self) {
-        self.answer = None;
-        self.silent_rounds = 0;
-        self.unserved_rounds = 0;
-    }
-
-    fn count(&mut self, answer: Option<Answer>) {
-        if answer == self.answer {
-            self.silent_rounds += 1;
-            self.unserved_rounds += 1;
-            return;
-        }
-        self.silent_rounds = 0;
-        if matches!(answer.and_then(|answer| answer.status), Some(Status::Serving) | None) {
-            self.unserved_rounds = 0;
-        }
-        if self.answer.zip(answer).is_some_and(|(last, next)| last.declaration != next.declaration) {
-            // Another process has had its turn, so this one goes before that one's restart.
-            self.extra_rounds = HELD_EXTRA_ROUNDS - 1;
-        }
-        self.answer = answer;
-    }
-
     /// Returns whether to start.
     async fn round(&mut self, probe: Probe) -> Result<bool> {
         let store = &self.stores.main;
@@ -138,6 +117,7 @@ impl Watch<'_> {
         if !is_suspect && !is_read_due {
             return Ok(false);
         }
+
         let starts = Starts::read(store).await?;
         if self.history.is_fresh() {
             self.history.is_overtaken = self.has_served_meanwhile(starts.last_deployment());
@@ -154,7 +134,32 @@ impl Watch<'_> {
                 return Ok(true);
             }
         }
+
         Ok(is_suspect && self.take_vacancy(&starts).await?)
+    }
+
+    fn count(&mut self, answer: Option<Answer>) {
+        if answer == self.answer {
+            self.silent_rounds += 1;
+            self.unserved_rounds += 1;
+            return;
+        }
+
+        self.silent_rounds = 0;
+        if matches!(answer.and_then(|answer| answer.status), Some(Status::Serving) | None) {
+            self.unserved_rounds = 0;
+        }
+        if self.answer.zip(answer).is_some_and(|(last, next)| last.declaration != next.declaration) {
+            // Another process has had its turn, so this one goes before that one's restart.
+            self.extra_rounds = HELD_EXTRA_ROUNDS - 1;
+        }
+        self.answer = answer;
+    }
+
+    fn count_again(&mut self) {
+        self.answer = None;
+        self.silent_rounds = 0;
+        self.unserved_rounds = 0;
     }
 
     /// A process does not answer while its WAL store fails. If that is so here too, a return would not help.
@@ -197,6 +202,7 @@ impl Watch<'_> {
     async fn take_vacancy(&mut self, starts: &Starts) -> Result<bool> {
         let store = &self.stores.main;
         let settings = self.settings;
+
         // A start in between may have overwritten an answer, so an interrupted silence must be longer.
         let are_all_silent =
             self.silent_rounds >= MAX_SILENT_ROUNDS || self.unserved_rounds > MAX_SILENT_ROUNDS;
@@ -208,6 +214,7 @@ impl Watch<'_> {
             Some(answer) if !are_all_silent => silent.retain(|it| *it == answer.declaration),
             _ => {}
         }
+
         let latest = LatestProcess::read(store, settings.node_id(), settings.node.data.clone()).await?;
         let latest = latest.filter(|latest| latest.is_among(&silent, self.history.replaced));
         if self.held_until.is_some() {
