@@ -15,8 +15,11 @@ async fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let text = |n: usize, default: &str| arguments.get(n).cloned().unwrap_or_else(|| default.into());
     let number = |n: usize, default: &str| text(n, default).parse::<u64>().expect("a number");
-    let (url, submitters, seconds, bytes) =
-        (text(0, "file:///tmp/headwater-appends"), number(1, "64"), number(2, "3"), number(3, "100"));
+    let url = text(0, "file:///tmp/headwater-appends");
+    let submitters = number(1, "64");
+    let seconds = number(2, "3");
+    let bytes = number(3, "100");
+
     let env = Env::real();
     let store = Store::open(&url, env.clone()).expect("a store");
     let session = Session { node: NodeId(1), epoch: Epoch(env.now_ms()) };
@@ -25,6 +28,7 @@ async fn main() {
     let in_flight = arguments.get(5).map(|_| number(5, "1") as usize);
     let options = WalOptions { in_flight, ..WalOptions::default() };
     let wal = Wal::start(&store, session, env.entropy.u128(), options, Arc::new(()));
+
     let payload = Bytes::from(vec![b'x'; bytes as usize]);
     let begin = env.clock.monotonic();
     let end = begin + Duration::from_secs(seconds);
@@ -53,11 +57,13 @@ async fn main() {
             waits
         })
     });
+
     let mut waits = Vec::new();
     for task in tasks.collect::<Vec<_>>() {
         waits.extend(task.await.expect("joined"));
     }
     let took = env.clock.monotonic() - begin;
+
     waits.sort();
     let percentile = |p: usize| waits.get(waits.len() * p / 100).copied().unwrap_or_default();
     println!(

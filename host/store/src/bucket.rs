@@ -62,6 +62,7 @@ pub(crate) fn open(
         Provider::Azure => "missing container name",
         Provider::S3 | Provider::Google => "missing bucket name",
     })?;
+
     if url.authority() != name || url.query().is_some() {
         if provider != Provider::S3 {
             return Err("expected only a name and a prefix; set the account, endpoint and credentials in \
@@ -73,6 +74,7 @@ pub(crate) fn open(
             "ignoring the port or query of the store URL; set AWS_ENDPOINT and AWS_REGION instead"
         );
     }
+
     let open = match provider {
         Provider::S3 => s3::open,
         Provider::Azure => azure::open,

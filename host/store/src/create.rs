@@ -70,6 +70,7 @@ impl Store {
             sent: AtomicU32::new(0),
             is_settled: AtomicBool::new(false),
         });
+
         let len = upload.payload.content_length();
         let started = self.now();
         let limit = request_timeout(len);
@@ -92,6 +93,7 @@ impl Store {
             }
             result
         };
+
         result.unwrap_or_else(|| {
             self.record_timeout(Method::Put, started);
             Err(self.timed_out(Method::Put, || format!("timed out creating an object of {len} bytes")))
@@ -133,6 +135,7 @@ impl Upload {
         if self.is_settled.load(Relaxed) {
             return Err(superseded());
         }
+
         let len = payload.content_length();
         let started = store.now();
         self.sent.fetch_add(1, Relaxed);
@@ -142,11 +145,13 @@ impl Upload {
         if self.is_settled.load(Relaxed) {
             return Err(superseded());
         }
+
         // A store that limits the writes to a key has rejected one copy because of another.
         let has_copies = self.sent.load(Relaxed) > 1;
         if has_copies && response.as_ref().is_err_and(|it| store.diagnose(it).cause == Cause::KeyThrottled) {
             return self.compare_existing().await;
         }
+
         store.record_response(Method::Put, started, len, Some(&response));
         match response {
             Ok(_) => Ok(Created::Stored),

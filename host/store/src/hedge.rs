@@ -133,6 +133,7 @@ impl<'a, T: Send + 'static, E: Send + 'static> Hedged<'a, T, E> {
         let may_hedge = self.resend != ResendIf::Stalled && self.bytes <= MAX_BYTES;
         let hedge_at = slow_after.filter(|_| may_hedge).map(|delay| started + delay);
         let mut schedule = Schedule { slow_after, hedge_at, checks: 0, waiting_since: started, stalls: 0 };
+
         self.push(started, send());
         loop {
             let due = schedule.hedge_at.into_iter().chain(self.stalls_at(&schedule, received())).min();
@@ -140,6 +141,7 @@ impl<'a, T: Send + 'static, E: Send + 'static> Hedged<'a, T, E> {
                 Some(due) => store.env().timeout_at(due, self.copies.next()).await.flatten(),
                 None => self.copies.next().await,
             };
+
             let now = store.now();
             match finished {
                 Some((sent, Ok(response))) => {
@@ -179,7 +181,8 @@ impl<'a, T: Send + 'static, E: Send + 'static> Hedged<'a, T, E> {
     fn needs_copy(&mut self, schedule: &mut Schedule, received: Option<Received>, now: Duration) -> bool {
         if self.stalls_at(schedule, received).is_some_and(|at| now >= at) {
             self.record_stall(schedule.waiting_since);
-            (schedule.hedge_at, schedule.waiting_since) = (None, now);
+            schedule.hedge_at = None;
+            schedule.waiting_since = now;
             schedule.stalls += 1;
             return true;
         }

@@ -129,7 +129,8 @@ impl Download {
         let response = store.objects().get_opts(path, GetOptions { range, ..GetOptions::default() }).await?;
         let bytes = response.range.end - response.range.start;
         let record = || {
-            let (now, mut received) = (store.now(), received.lock());
+            let now = store.now();
+            let mut received = received.lock();
             *received = Some(Received { first: received.map_or(now, |it| it.first), last: now, bytes });
         };
         record();

@@ -187,6 +187,7 @@ impl Store {
             let database = Postgres::open(url, settings, env.clone()).map_err(invalid)?;
             return Ok(Inner::new(Arc::new(database.clone()), Backend::Postgres(database), env).into_store());
         }
+
         let parsed = Url::parse(url).map_err(|error| invalid(error.to_string()))?;
         let inner = match (parsed.scheme(), Provider::from_scheme(parsed.scheme())) {
             (_, Some(provider)) => {
@@ -310,6 +311,7 @@ impl Store {
         let path = layout::probe(nonce);
         let body = [Bytes::copy_from_slice(&nonce.to_le_bytes())];
         let probe_failed = |right: &'static str| move |reason: Reason| reason.probe_failed(right);
+
         let created = self.retry(|| self.create_once(&path, &body)).await;
         if created.as_ref().is_err_and(|reason| reason.cause == Cause::Full) {
             // The full store may not be ours.
@@ -321,23 +323,28 @@ impl Store {
                 "a new probe key already exists with different contents".into(),
             ));
         }
+
         let found = self.retry(|| self.get_once(&path, None)).await.map_err(probe_failed("read"))?;
         if found.as_ref() != Some(&body[0]) {
             return Err(probe_failed("read")("the contents read back differ from those written".into()));
         }
+
         let other = [Bytes::from_static(b"overwritten")];
         let again = self.retry(|| self.create_once(&path, &other)).await.map_err(probe_failed("create"))?;
         if !matches!(again, Some(Created::Taken(found)) if found == body[0]) {
             let why = "an existing object was overwritten; conditional puts (If-None-Match) are required";
             return Err(StoreError::CannotFence(why.into()));
         }
+
         let listed = self.try_list(layout::probes()).await.map_err(probe_failed("list"))?;
         if !listed.contains(&path) {
             // Listings may lag, and correctness does not depend on them. The permission is confirmed.
             tracing::warn!("store listing is stale: the probe object is missing from it");
         }
+
         self.retry(|| self.delete_once(&path)).await.map_err(probe_failed("delete"))?;
         self.check_cluster().await?;
+
         if self.backend().is_remote() && !self.inner.raced.load(Ordering::Relaxed) {
             self.probe_races().await?;
             self.inner.raced.store(true, Ordering::Relaxed);

@@ -90,6 +90,7 @@ impl Stores {
     pub async fn claim_wal_store(&self, url: &str, store: &Store) -> Result<Stores, StoreError> {
         let cluster =
             self.main.cluster_id().await?.ok_or_else(|| invalid(url, "--store holds no cluster"))?;
+
         // The owner is written before the id, so it is read after it.
         let id = store.cluster_id().await?;
         let path = layout::wal_store_owner();
@@ -104,6 +105,7 @@ impl Stores {
             }
             None => store.create_object(&path, format!("{cluster:032x}\n").into()).await?,
         };
+
         let owner = owner.map_or(Ok(cluster), |text| parse_cluster(&path, &text))?;
         if owner != cluster {
             let reason = format!(
@@ -112,6 +114,7 @@ impl Stores {
             );
             return Err(invalid(url, reason));
         }
+
         let id = match id {
             Some(id) => id,
             None => store.create_id().await?,

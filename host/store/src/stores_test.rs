@@ -27,7 +27,8 @@ async fn claim(store: &Stores, url: &str) -> Result<WalStore, StoreError> {
 #[tokio::test(start_paused = true)]
 async fn only_an_empty_store_or_the_clusters_own_is_claimed() {
     let network = Network::default();
-    let (one, two) = (cluster(&network, "s3://one", 1).await, cluster(&network, "s3://two", 2).await);
+    let one = cluster(&network, "s3://one", 1).await;
+    let two = cluster(&network, "s3://two", 2).await;
     let location = claim(&one, "s3://wal").await.unwrap();
     assert_eq!(claim(&one, "s3://wal").await.unwrap(), location);
     let backup = one.open_wal_store("s3://backup").unwrap();

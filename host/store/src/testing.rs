@@ -243,6 +243,7 @@ fn generic(text: &'static str) -> Error {
 async fn fail<T>(fault: Option<Fault>, path: &Path, request: impl Future<Output = Result<T>>) -> Result<T> {
     let path = path.to_string();
     let Some(fault) = fault else { return request.await };
+
     match fault {
         Fault::Unavailable => Err(generic("503 Slow Down")),
         Fault::Denied => Err(Error::PermissionDenied { path, source: "403 Forbidden".into() }),

@@ -86,7 +86,8 @@ impl Throttle {
 
     /// Records a response with status 429 or 503, and its `Retry-After`.
     pub(crate) fn record_refusal(&self, retry_after: Option<Duration>) {
-        let (now, mut state) = (self.env.clock.monotonic(), self.state.lock());
+        let now = self.env.clock.monotonic();
+        let mut state = self.state.lock();
         state.retry_at = state.retry_at.max(now + retry_after.unwrap_or_default().min(MAX_RETRY_AFTER));
         let earlier = state.refusals.take().filter(|period| now < period.end + FAILURE_MEMORY);
         state.refusals = Some(earlier.map_or(now, |period| period.start)..now);

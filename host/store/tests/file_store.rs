@@ -345,6 +345,7 @@ async fn missing_directory_blocks_writes() {
     store.claim_cluster(1).await.expect("claimed");
     let wal = start(&store);
     append(&wal, 0).await.expect("durable");
+
     let here = folder.path().join("store");
     let away = folder.path().join("away");
     store.env().disk.rename(&here, &away).expect("moved");
@@ -361,10 +362,12 @@ async fn missing_directory_blocks_writes() {
         assert!(error.contains("bucket or directory not found"), "{error}");
         store.prepare_log(N2, WalFormat::Files).await.expect_err("not the store");
     }
+
     std::fs::remove_dir(&here).expect("it has nothing in it");
     store.env().disk.rename(&away, &here).expect("back");
     append(&wal, 2).await.expect("durable");
     store.probe().await.expect("the store");
+
     let found = recovered(&store).await;
     let records = found.iter().map(|found| match found {
         Replayed::Records { records, .. } => records.len(),

@@ -1,8 +1,11 @@
 //! Released names and shapes, as conversions to the current ones. The product does not use them.
 
-use crate::{Lease, Log, Parts, Settings, Streams};
-use headwater_env::Env;
-use headwater_metadata::Session;
+use crate::quota::{Enforcement, QuotaExceeded};
+use crate::{
+    Append, Appended, Create, CreateOptions, Created, Lease, Log, Parts, Settings, StreamError, Streams,
+};
+use headwater_env::{BoxFuture, Env};
+use headwater_metadata::{Session, StreamId};
 use headwater_store::cache::BlockCache;
 use headwater_store::{Store, WalOptions};
 use std::sync::Arc;
@@ -112,4 +115,36 @@ impl Streams {
             options.into_settings(),
         )
     }
+
+    /// Registers a stream, or finds it with the same configuration.
+    pub fn create(&self, create: Create) -> BoxFuture<'_, Result<Created, StreamError>> {
+        Box::pin(async { self.try_create(create).await?.map_err(as_unavailable) })
+    }
+
+    /// Like [`Streams::create`], but tells an exceeded quota from other errors.
+    pub fn try_create(
+        &self,
+        create: Create,
+    ) -> BoxFuture<'_, Result<Result<Created, QuotaExceeded>, StreamError>> {
+        self.create_with(create, CreateOptions::default())
+    }
+
+    /// Appends a record and waits until it is durable.
+    pub async fn append(&self, stream: StreamId, append: Append) -> Result<Appended, StreamError> {
+        self.try_append(stream, append).await?.map_err(as_unavailable)
+    }
+
+    /// Like [`Streams::append`], but tells an exceeded quota from other errors.
+    pub fn try_append(
+        &self,
+        stream: StreamId,
+        append: Append,
+    ) -> impl Future<Output = Result<Result<Appended, QuotaExceeded>, StreamError>> {
+        self.append_with(stream, append, Enforcement::Enforced, None, &|| {})
+    }
+}
+
+/// [`StreamError`] cannot gain a variant.
+fn as_unavailable(_: QuotaExceeded) -> StreamError {
+    StreamError::unavailable("quota exceeded: see `headwater usage`")
 }

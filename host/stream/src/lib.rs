@@ -68,7 +68,7 @@ pub use write::{checkpoint, tail};
 use headwater_env::task::spawn_critical;
 use headwater_env::{BoxFuture, Env, add};
 use headwater_metadata::decision::Cause;
-use headwater_metadata::{Digest, Interest, NodeId, Position, Session, StreamId};
+use headwater_metadata::{CloseReason, Digest, Interest, NodeId, Position, Session, StreamId};
 use headwater_store::Wal;
 use headwater_store::cache::BlockCache;
 use headwater_store::internal::{Budget, Stores};
@@ -80,12 +80,14 @@ use losses::Losses;
 use maintenance::orphans::OrphanCandidates;
 use open::Ended;
 use parking_lot::Mutex;
+use quota::{Enforcement, QuotaExceeded};
 use read::freshness::NextBarrier;
 use registry::Registry;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::watch;
+use write::append::AppendRequest;
 use write::schedule::CommitSignal;
 
 /// How long a commit waits for cluster time before using the local clock.
@@ -169,6 +171,7 @@ impl Streams {
         let registry = Arc::new(Registry::new(signal.clone(), traffic));
         let wal = Wal::spawn(stores.wal(), session, nonce, settings.wal.clone(), registry.clone());
         let counters = Arc::<Counters>::default();
+
         let inner = Arc::new(Inner {
             losses: Arc::new(Losses::new(log.clone(), &stores.main, counters.clone())),
             ledger: quota::Ledger::new(log.clone()),
@@ -202,6 +205,7 @@ impl Streams {
             stores,
             settings,
         });
+
         spawn_critical("stream-session", inner.clone().watch_session());
         spawn_critical("wal-version", inner.clone().follow_cluster_version());
         spawn_critical("commit", inner.clone().commit_loop());
@@ -222,14 +226,29 @@ impl Streams {
         self.inner.stores.main.is_full()
     }
 
-    /// Registers a stream, or finds it with the same configuration.
-    pub fn create(&self, create: Create) -> BoxFuture<'_, Result<Created, StreamError>> {
-        Box::pin(async { self.try_create(create).await?.map_err(quota::as_unavailable) })
+    /// Registers a stream, or finds it with the same configuration. Every create enters here.
+    #[doc(hidden)]
+    pub fn create_with(
+        &self,
+        create: Create,
+        options: CreateOptions,
+    ) -> BoxFuture<'_, Result<Result<Created, QuotaExceeded>, StreamError>> {
+        Box::pin(self.inner.create(create, options))
     }
 
-    /// Appends a record and waits until it is durable.
-    pub async fn append(&self, stream: StreamId, append: Append) -> Result<Appended, StreamError> {
-        self.try_append(stream, append).await?.map_err(quota::as_unavailable)
+    /// Appends a record and waits until it is durable. Every append enters here.
+    ///
+    /// `placed` is called once the record has its place in the stream and in the WAL, before it is durable.
+    #[doc(hidden)]
+    pub fn append_with<'a>(
+        &'a self,
+        stream: StreamId,
+        append: Append,
+        enforcement: Enforcement,
+        close_reason: Option<CloseReason>,
+        placed: &'a (dyn Fn() + Sync),
+    ) -> impl Future<Output = Result<Result<Appended, QuotaExceeded>, StreamError>> {
+        self.inner.append(stream, AppendRequest { append, enforcement, close_reason }, placed)
     }
 
     /// Returns the stream's current state without renewing its TTL.

@@ -48,6 +48,7 @@ impl Streams {
         let elapsed = now.saturating_sub(last.at);
         let millis = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX).max(1);
         let per_second = |count: u64| count.saturating_mul(1000) / millis;
+
         let mut busiest = Vec::new();
         if inner.settings.traffic_stats {
             let interval = Interval::new(elapsed);
@@ -61,12 +62,14 @@ impl Streams {
                 }
             });
         }
+
         let rank = |(id, load): &(StreamId, StreamLoad)| (Reverse(load.cost()), *id);
         if busiest.len() > MAX_TRACKED {
             busiest.select_nth_unstable_by_key(MAX_TRACKED, rank);
             busiest = busiest[..MAX_TRACKED].to_vec();
         }
         busiest.sort_unstable_by_key(rank);
+
         let load = Load {
             appends: per_second(counted.appends.saturating_sub(last.appends)),
             bytes: per_second(counted.append_bytes.saturating_sub(last.bytes)),

@@ -115,7 +115,8 @@ impl Losses {
     /// Removes the entry if the piece is readable again.
     async fn recheck(&self, id: StreamId, piece: Piece) -> Result<(), ReadError> {
         let result = self.checker.recheck(&piece).await;
-        let (mut entries, key) = (self.entries.lock(), key(id, &piece));
+        let mut entries = self.entries.lock();
+        let key = key(id, &piece);
         if result.is_ok() {
             entries.remove(&key);
             tracing::info!(stream = %id, object = %layout::data(piece.object()), "lost data is readable again");

@@ -8,13 +8,13 @@
 //! - The lock is held briefly and never across an await.
 
 use crate::age::COMMIT_SPAN;
-use crate::api::{Append, Info, Producer, StreamError};
+use crate::api::{Info, Producer, StreamError};
 use crate::closing::timer::Timer;
 use crate::lifecycle::expiry;
 use crate::maintenance::planner::Planner;
-use crate::quota::{Accounts, CachedAccounts, Enforcement, Ledger, QuotaExceeded};
+use crate::quota::{Accounts, CachedAccounts, Ledger, QuotaExceeded};
 use crate::usage::Usage;
-use crate::write::append::APPEND_LIMIT;
+use crate::write::append::{APPEND_LIMIT, AppendRequest, Reservation};
 use crate::write::checkpoint::{RecordMeta, Writers};
 use crate::write::commit::MAX_RUNS;
 use crate::write::layers::Layers;
@@ -25,7 +25,7 @@ use headwater_env::Env;
 use headwater_metadata::{CloseReason, Expiry, Position, Stream, StreamEpoch, StreamId};
 use headwater_store::object::Times;
 use headwater_store::tail::{Tail as TailBytes, TailBudget};
-use headwater_store::{Permit, Record, Ticket, Wal};
+use headwater_store::{Record, Ticket, Wal};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -170,11 +170,11 @@ pub struct UncommittedRun {
 }
 
 impl OpenStream {
-    /// Creates the state of a stream just opened at `epoch` from its metadata.
+    /// Creates the state of a stream that has just been opened, from its metadata and its checkpoint.
     pub fn new(
         stream: &Stream,
-        epoch: StreamEpoch,
-        (writers, layers): (Writers, Layers),
+        writers: Writers,
+        layers: Layers,
         timer: Option<Timer>,
         close_reason: Option<CloseReason>,
         budget: &Arc<TailBudget>,
@@ -195,9 +195,10 @@ impl OpenStream {
             committed_eof: stream.eof,
             phase: Phase::Serving,
         };
+
         OpenStream {
             id: stream.id,
-            epoch,
+            epoch: stream.epoch,
             name: stream.name.clone(),
             content_type: stream.content_type.clone(),
             expiry: stream.expiry,
@@ -225,18 +226,20 @@ impl OpenStream {
     /// atomic, so a later phase change sees the use.
     pub fn submit(
         &self,
-        (append, close_reason): (&Append, Option<CloseReason>),
-        reserved: (Permit, OwnedSemaphorePermit),
+        request: &AppendRequest,
+        reservation: Reservation,
         wal: &Wal,
-        (ledger, enforcement): (&Ledger, Enforcement),
+        ledger: &Ledger,
         now: Now,
         latest_ms: Option<u64>,
     ) -> Result<Submitted, StreamError> {
+        let AppendRequest { ref append, enforcement, close_reason } = *request;
         let mut state = self.state.lock();
         let phase = self.published.borrow().phase;
         if phase != Phase::Serving {
             return Ok(Submitted::NotServing);
         }
+
         let admission = state.tail.admit(append, now.wall_ms)?;
         // A duplicate, or an append that exceeds a quota, also shows that the writer is alive.
         if let Some(timer) = &self.timer {
@@ -246,16 +249,18 @@ impl OpenStream {
             Admission::Duplicate(appended) => return Ok(Submitted::Duplicate(appended)),
             Admission::Admit(admitted) => admitted,
         };
+
         if !admitted.bytes.is_empty()
             && let Err(exceeded) =
                 state.accounts.get(ledger, &self.name).admit_bytes(admitted.bytes.len() as u64, enforcement)
         {
             return Ok(Submitted::OverQuota(exceeded));
         }
+
         self.usage.touch(latest_ms);
         let start = admitted.start;
         let end = admitted.end();
-        let ticket = self.log(&mut state, admitted, close_reason, reserved, wal, now);
+        let ticket = self.log(&mut state, admitted, close_reason, reservation, wal, now);
         if append.producer.is_some() {
             self.accepted.notify_waiters();
         }
@@ -268,7 +273,7 @@ impl OpenStream {
         state: &mut State,
         admitted: Admitted,
         close_reason: Option<CloseReason>,
-        (permit, memory): (Permit, OwnedSemaphorePermit),
+        reservation: Reservation,
         wal: &Wal,
         now: Now,
     ) -> Ticket {
@@ -278,23 +283,24 @@ impl OpenStream {
         let Admitted { start, bytes, eof, meta } = admitted;
         state.close_reason = if eof { close_reason } else { None };
         self.bytes.push(bytes.clone());
+
         let encoded = meta.to_bytes(state.close_reason);
         let record = Record { stream: self.id, epoch: self.epoch, start, bytes, eof, meta: encoded };
-        state.pending.push_back(Pending { end, eof, meta, at: now.monotonic, _memory: memory });
-        let ticket = wal.submit(permit, record);
+        state.pending.push_back(Pending {
+            end,
+            eof,
+            meta,
+            at: now.monotonic,
+            _memory: reservation.uncommitted,
+        });
+        let ticket = wal.submit(reservation.wal, record);
         std::mem::forget(guard);
         ticket
     }
 
     /// Closes the stream if its timer has run out, and returns whether it did. The lock orders this against every append
     /// and renewal.
-    pub fn abandon(
-        &self,
-        reserved: (Permit, OwnedSemaphorePermit),
-        wal: &Wal,
-        now: Now,
-        available_since: Duration,
-    ) -> bool {
+    pub fn abandon(&self, reservation: Reservation, wal: &Wal, now: Now, available_since: Duration) -> bool {
         let mut state = self.state.lock();
         let has_run_out =
             self.timer.as_ref().is_some_and(|timer| timer.due(available_since) <= now.monotonic);
@@ -302,9 +308,10 @@ impl OpenStream {
         if !has_run_out || is_writing || state.tail.eof || self.published().phase != Phase::Serving {
             return false;
         }
+
         let meta = RecordMeta::new(None, None, now.wall_ms);
         let close = Admitted { start: state.tail.end, bytes: Bytes::new(), eof: true, meta };
-        drop(self.log(&mut state, close, Some(CloseReason::Abandoned), reserved, wal, now));
+        drop(self.log(&mut state, close, Some(CloseReason::Abandoned), reservation, wal, now));
         true
     }
 
@@ -362,11 +369,13 @@ impl OpenStream {
         let start = self.published.borrow().committed;
         let mut writers = state.base.clone();
         let mut runs: Vec<UncommittedRun> = Vec::new();
+
         for pending in state.pending.iter().take(state.durable) {
             let from = runs.last().map_or(start, |run| run.end);
             if from.0 - start.0 >= limit || runs.len() >= MAX_RUNS {
                 break;
             }
+
             let fits = |run: &UncommittedRun| {
                 pending.end.0 - run.start.0 <= run_bytes && run.due.is_none_or(|due| pending.at <= due)
             };
@@ -382,6 +391,7 @@ impl OpenStream {
                     eof: false,
                 });
             }
+
             let run = runs.last_mut()?;
             if pending.end > from {
                 run.times.push(from, seconds(pending.meta.time_ms));
@@ -393,6 +403,7 @@ impl OpenStream {
         if runs.is_empty() {
             return None;
         }
+
         for run in &mut runs {
             run.bytes = self.bytes.read(run.start, run.end).expect("uncommitted bytes stay in memory");
         }

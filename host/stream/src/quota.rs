@@ -5,11 +5,9 @@
 
 pub use headwater_metadata::tenant::{QuotaExceeded, Resource};
 
-use crate::CreateOptions;
-use crate::{Append, Appended, Create, Created, Inner, StreamError, Streams};
-use headwater_env::BoxFuture;
+use crate::{Inner, Streams};
 use headwater_metadata::tenant::Quota;
-use headwater_metadata::{CloseReason, Digest, StreamId, View, canonical_name};
+use headwater_metadata::{Digest, View, canonical_name};
 use headwater_raft::Log;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -302,48 +300,6 @@ impl Inner {
 }
 
 impl Streams {
-    /// Like [`Streams::create`], but tells an exceeded quota from other errors.
-    pub fn try_create(
-        &self,
-        create: Create,
-    ) -> BoxFuture<'_, Result<Result<Created, QuotaExceeded>, StreamError>> {
-        self.create_with(create, CreateOptions::default())
-    }
-
-    /// Like [`Streams::try_create`], with further options.
-    #[doc(hidden)]
-    pub fn create_with(
-        &self,
-        create: Create,
-        options: CreateOptions,
-    ) -> BoxFuture<'_, Result<Result<Created, QuotaExceeded>, StreamError>> {
-        Box::pin(self.inner.create(create, options))
-    }
-
-    /// Like [`Streams::append`], but tells an exceeded quota from other errors.
-    pub fn try_append(
-        &self,
-        stream: StreamId,
-        append: Append,
-    ) -> impl Future<Output = Result<Result<Appended, QuotaExceeded>, StreamError>> {
-        self.append_with(stream, append, Enforcement::Enforced, None, &|| {})
-    }
-
-    /// Like [`Streams::try_append`], for an append that may be exempt from quotas or close the stream with a reason.
-    ///
-    /// `placed` is called once the record has its place in the stream and in the WAL, before it is durable.
-    #[doc(hidden)]
-    pub fn append_with<'a>(
-        &'a self,
-        stream: StreamId,
-        append: Append,
-        enforcement: Enforcement,
-        reason: Option<CloseReason>,
-        placed: &'a (dyn Fn() + Sync),
-    ) -> impl Future<Output = Result<Result<Appended, QuotaExceeded>, StreamError>> {
-        self.inner.append(stream, append, enforcement, reason, placed)
-    }
-
     /// The counters of the quotas that cover a name.
     pub fn accounts(&self, name: &str) -> Accounts {
         self.inner.ledger.accounts(name)
@@ -359,9 +315,4 @@ impl Streams {
         };
         self.inner.ledger.accounts.lock().values().map(totals).collect()
     }
-}
-
-/// [`StreamError`] cannot gain a variant.
-pub(crate) fn as_unavailable(_: QuotaExceeded) -> StreamError {
-    StreamError::unavailable("quota exceeded: see `headwater usage`")
 }

@@ -78,12 +78,14 @@ fn builder(settings: Settings) -> Result<MicrosoftAzureBuilder, String> {
     let variables: Vec<Variable<Key>> = variables("azure_", aliased.chain(settings.clone())).collect();
     let allow_http = variables.iter().rfind(|it| it.key == Key::Client(ClientConfigKey::AllowHttp));
     let allow_http = allow_http.map(|it| it.value.clone());
+
     let mut builder = MicrosoftAzureBuilder::new().with_client_options(client_options());
     for variable in &variables {
         let Variable { name, key, value } = variable;
         if !matches!(key, Key::Client(_)) {
             variable.check_line()?;
         }
+
         let is_name =
             !value.is_empty() && value.chars().all(|c| c.is_ascii_alphanumeric() || "-.".contains(c));
         let value = match key {

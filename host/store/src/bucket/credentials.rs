@@ -83,7 +83,8 @@ impl<T: Clone + Send + 'static> Kept<T> {
 
     /// The credentials, if they were fetched within `age`.
     pub fn younger_than(&self, age: Duration) -> Option<T> {
-        let (now, state) = (self.refresher.env.clock.monotonic(), self.state.lock());
+        let now = self.refresher.env.clock.monotonic();
+        let state = self.state.lock();
         state.as_ref().filter(|it| now <= it.fetched_at + age).map(|it| it.credentials.clone())
     }
 

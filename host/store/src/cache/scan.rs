@@ -115,6 +115,7 @@ impl Scan {
             self.fetch_required();
         }
         self.read_ahead();
+
         let Some(Fetch { chunk, wanted, source, reservation }) = self.fetches.pop_front() else {
             return Ok(None);
         };
@@ -131,6 +132,7 @@ impl Scan {
                 bytes
             }
         };
+
         let bytes = cut(bytes, chunk.start, &wanted);
         Ok(Some(match reservation {
             Some(reservation) => reservation.attach(bytes),

@@ -54,8 +54,10 @@ async fn any_range_reads_back() {
     put(&store, &object).await.expect("repeating is harmless");
     assert_eq!(object.runs.iter().map(|run| run.eof).collect::<Vec<_>>(), [false, false, true]);
     assert!(object.runs[2].run.is_none());
+
     let index = read_index(&store, object.key).await.expect("index");
     assert_eq!(index.entries.len(), 3);
+
     let cache = BlockCache::new(&store, 1 << 20, 200_000);
     for (n, run) in object.runs.iter().enumerate() {
         let checkpoint = read_checkpoint(&store, &run.checkpoint.expect("one")).await.expect("checkpoint");
@@ -76,6 +78,7 @@ async fn any_range_reads_back() {
             assert_eq!(cached.concat(), expected);
         }
     }
+
     assert!(cache.bytes() <= 1 << 20);
     let counters = cache.counters();
     assert!(counters.hits > 0 && counters.evicted > 0, "{counters:?}");

@@ -250,6 +250,7 @@ where
             Err(Failure::Permanent(reason)) => return Err(unavailable(key, reason.to_string())),
             Err(Failure::Transient(reason)) => reason,
         };
+
         let is_last = backoff.attempts() + 1 >= MAX_ATTEMPTS;
         // A range that starts past the end fails as an invalid request, so check for truncation. Doing so early
         // saves the retries: confirming a loss must fit into the deadline of a request.

@@ -151,6 +151,7 @@ impl Writer {
             parts.extend(piece.bytes.iter().cloned());
             offset += len;
         }
+
         for (piece, run) in self.pieces.iter().zip(&mut runs) {
             let Some(bytes) = &piece.checkpoint else { continue };
             // The caller's checkpoints are far below 4 GiB.
@@ -159,6 +160,7 @@ impl Writer {
             parts.push(bytes.clone());
             offset += bytes.len() as u64;
         }
+
         let entries = self.pieces.iter().zip(&runs).map(|(piece, run)| Entry {
             stream: run.stream,
             epoch: run.epoch,
@@ -175,6 +177,7 @@ impl Writer {
             times: times::encode(timed),
         };
         parts.push(index.encode());
+
         let header = Header {
             kind: Kind::Data,
             session: key.session,

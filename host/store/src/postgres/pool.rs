@@ -69,6 +69,7 @@ impl Pool {
         let primary = &self.primary;
         let slots = &self.lanes[lane as usize];
         let permit = slots.free.clone().acquire_owned().await.expect("the semaphore is never closed");
+
         let now = || primary.env.clock.monotonic();
         let pooled = match slots.take_idle(primary.generation(), now()) {
             Some(pooled) => pooled,
@@ -77,9 +78,11 @@ impl Pool {
                 Pooled { connection, generation, expires: now() + MAX_AGE }
             }
         };
+
         let mut lease = Lease { primary, slots, deadline: now() + GRACE, sent, busy: None };
         let (pooled, _) = lease.busy.insert((pooled, permit));
         let rows = pooled.connection.query(statement, parameters).await;
+
         // After an error the connection is closed: it may lead to a server that is no longer the primary.
         if let (Some((pooled, _permit)), Ok(rows)) = (lease.busy.take(), &rows)
             && sent + rows.iter().map(Row::raw_size_bytes).sum::<usize>() <= MAX_REUSED_BYTES
@@ -142,6 +145,7 @@ impl Drop for Lease<'_> {
         let (Some((mut pooled, permit)), Ok(runtime)) = (self.busy.take(), Handle::try_current()) else {
             return;
         };
+
         let env = self.primary.env.clone();
         let slots = self.slots.clone();
         let sent = self.sent;
@@ -152,6 +156,7 @@ impl Drop for Lease<'_> {
             // A former primary waits forever for the standby that has replaced it.
             self.primary.rotate();
         }
+
         let connect_timeout = self.primary.settings.connect_timeout;
         runtime.spawn(async move {
             // Read-ahead is abandoned all the time, and finishes quickly.

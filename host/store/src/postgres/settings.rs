@@ -155,6 +155,7 @@ impl Settings {
                 Password::DefaultFile(source.variable("HOME").map(|home| Path::new(home).join(".pgpass")))
             }
         };
+
         let mut tls = match endpoints.iter().all(Endpoint::is_socket) {
             true => Tls::new(Some("disable"), None),
             false => Tls::new(source.get("sslmode", "PGSSLMODE"), source.get("sslrootcert", "PGSSLROOTCERT")),
@@ -163,6 +164,7 @@ impl Settings {
         if let Some(cert) = source.get("sslcert", "PGSSLCERT").filter(|_| tls.mode != SslMode::Disable) {
             tls.identity = Some((cert.into(), source.get("sslkey", "PGSSLKEY").unwrap_or(cert).into()));
         }
+
         let user =
             source.require("user", "user", "PGUSER").or_else(|error| source.variable("USER").ok_or(error))?;
         Ok(Settings {

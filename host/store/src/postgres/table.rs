@@ -98,6 +98,7 @@ impl Table {
         if !self.was_seen.load(Relaxed) {
             self.create().await?;
         }
+
         let name = self.name();
         let is_logged = self.is_logged();
         let has_fsync = if self.settings().allows_fsync_off { "true" } else { HAS_FSYNC };
@@ -107,12 +108,14 @@ impl Table {
             "INSERT INTO {name} (key, contents) SELECT $1, $2 WHERE {SYNCHRONOUS} AND {has_fsync} AND {is_logged} \
              ON CONFLICT (key) DO {action} RETURNING true"
         );
+
         let key: &str = key.as_ref();
         let lane = if key.starts_with("wal/") { Lane::Wal } else { lane_of(key) };
         let parameters: Parameters<'_> = &[(&key, Type::TEXT), (&Contents(contents), Type::BYTEA)];
         if !self.pool.query(lane, &insert, parameters, contents.content_length()).await?.is_empty() {
             return Ok(true);
         }
+
         let cause = format!(
             "SELECT CASE WHEN NOT {has_fsync} THEN 'fsync is off; turn it on, or add allow_fsync_off=true to the \
              store URL if the storage is durable without it' \

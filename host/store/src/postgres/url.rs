@@ -92,6 +92,7 @@ pub(super) fn parts(url: &str) -> Result<BTreeMap<&str, String>, String> {
     if database.contains('/') {
         return Err("the path must be only the database; to share one, add ?table=NAME".into());
     }
+
     let (user, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
     let (hosts, ports): (Vec<_>, Vec<_>) = hosts.split(',').map(split_port).unzip();
     let hosts = hosts.join(",");
@@ -99,6 +100,7 @@ pub(super) fn parts(url: &str) -> Result<BTreeMap<&str, String>, String> {
     let given = [("host", &*hosts), ("port", &*ports), ("user", user), ("dbname", database)];
     let given = given.into_iter().filter(|(_, value)| !value.trim_matches(',').is_empty());
     let mut parts: BTreeMap<_, _> = given.map(|(name, value)| (name, decode(value))).collect();
+
     for (name, value) in pairs(url) {
         let (name, value) =
             if (name, value) == ("ssl", "true") { ("sslmode", "require") } else { (name, value) };
@@ -106,6 +108,7 @@ pub(super) fn parts(url: &str) -> Result<BTreeMap<&str, String>, String> {
             return Err(format!("`{name}` must have exactly one value"));
         }
     }
+
     for (name, accepted) in SATISFIED.into_iter().chain([("ssl", &["true"][..])]) {
         if parts.get(name).is_some_and(|value| !accepted.is_empty() && !accepted.contains(&value.as_str())) {
             return Err(format!("`{name}` must be {}", accepted.join(" or ")));

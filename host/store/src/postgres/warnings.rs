@@ -25,7 +25,8 @@ impl Warnings {
     /// Logs a warning unless it is a recent one.
     pub(super) fn add(&self, message: &str) {
         let message = String::from_iter(message.chars().take(MAX_CHARS)).replace(char::is_control, " ");
-        let (now, mut recent) = (self.env.clock.monotonic(), self.recent.lock());
+        let now = self.env.clock.monotonic();
+        let mut recent = self.recent.lock();
         recent.retain(|_, last| now < *last + EXPIRY);
         if !recent.contains_key(&message) {
             if recent.len() == MAX_WARNINGS {
@@ -47,7 +48,8 @@ impl Warnings {
     }
 
     pub(super) fn recent(&self) -> Vec<String> {
-        let (now, recent) = (self.env.clock.monotonic(), self.recent.lock());
+        let now = self.env.clock.monotonic();
+        let recent = self.recent.lock();
         recent.iter().filter(|(_, last)| now < **last + EXPIRY).map(|(message, _)| message.clone()).collect()
     }
 }

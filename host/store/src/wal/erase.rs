@@ -35,6 +35,7 @@ pub async fn cut_wal(wal: &Wal) -> Result<WalSeq, CutError> {
     if previous.records == records {
         return Ok(previous.end);
     }
+
     loop {
         // A long queue takes several groups.
         let is_last = shared.queue.lock().records.oldest() >= records;
@@ -43,10 +44,12 @@ pub async fn cut_wal(wal: &Wal) -> Result<WalSeq, CutError> {
             break;
         }
     }
+
     {
         let _no_deletion = shared.deleted.lock().await;
         shared.log.cut().await?;
     }
+
     let end = WalSeq(wal.write_group().await?.0 + 1);
     *shared.cut.lock() = Cut { records, end };
     Ok(end)

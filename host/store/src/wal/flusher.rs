@@ -94,24 +94,7 @@ enum Step {
 
 /// Runs until the session is over, or the log is shut down or abandoned.
 pub(super) async fn run(shared: Arc<Shared>) {
-    let interval = shared.settings.interval;
-    let mut flusher = Flusher {
-        shared: shared.clone(),
-        max_in_flight: match shared.log.overlaps() {
-            true => shared.settings.in_flight.unwrap_or_else(|| shared.log.in_flight()).max(1),
-            false => 1,
-        },
-        group_bytes: shared.settings.object_bytes.min(shared.log.group_bytes()),
-        next: WalSeq(shared.durable.load(Ordering::Acquire)),
-        pending: VecDeque::new(),
-        newest: None,
-        pacer: if shared.log.overlaps() { Pacer::new(interval) } else { Pacer::serial(interval) },
-        hedges: shared.log.hedges(),
-        single_groups: 0,
-        newest_len: 0,
-        fastest: Duration::MAX,
-        paused_until: Duration::ZERO,
-    };
+    let mut flusher = Flusher::new(shared);
     loop {
         match flusher.next_step() {
             Step::Upload { includes_large, now } => flusher.start_upload(includes_large, now),
@@ -122,33 +105,37 @@ pub(super) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Runs a write in its own task, which is aborted if the returned future is dropped.
-fn spawn(write: Write) -> Write {
-    let mut task = JoinSet::new();
-    task.spawn(write);
-    Box::pin(async move {
-        let joined = task.join_next().await.expect("the set has one task");
-        joined.unwrap_or_else(|error| Err(WalError::Failed(format!("WAL upload failed: {error}").into())))
-    })
-}
+impl Flusher {
+    fn new(shared: Arc<Shared>) -> Flusher {
+        let interval = shared.settings.interval;
+        let max_in_flight = if shared.log.overlaps() {
+            shared.settings.in_flight.unwrap_or_else(|| shared.log.in_flight()).max(1)
+        } else {
+            1
+        };
 
-/// Yields while the queue grows. A flush takes as much CPU time as several appends, so a busy node gains from
-/// fewer and larger groups.
-async fn gather(shared: &Shared) {
-    for _ in 0..GATHER_ROUNDS {
-        let before = shared.queue.lock().records.bytes();
-        tokio::task::yield_now().await;
-        if shared.queue.lock().records.bytes() == before {
-            return;
+        Flusher {
+            max_in_flight,
+            group_bytes: shared.settings.object_bytes.min(shared.log.group_bytes()),
+            next: WalSeq(shared.durable.load(Ordering::Acquire)),
+            pending: VecDeque::new(),
+            newest: None,
+            pacer: if shared.log.overlaps() { Pacer::new(interval) } else { Pacer::serial(interval) },
+            hedges: shared.log.hedges(),
+            single_groups: 0,
+            newest_len: 0,
+            fastest: Duration::MAX,
+            paused_until: Duration::ZERO,
+            shared,
         }
     }
-}
 
-impl Flusher {
     /// Decides what to do next, and tells submitters when to wake the flusher.
     fn next_step(&mut self) -> Step {
         let mut queue = self.shared.queue.lock();
-        (queue.wake_at, queue.wake_at_submitted) = (None, None);
+        queue.wake_at = None;
+        queue.wake_at_submitted = None;
+
         // The queue of a WAL that has ended is empty.
         let idle = queue.records.is_empty() && queue.proof_waiters.is_empty();
         let stopping = queue.closing || queue.ended.is_some();
@@ -162,6 +149,7 @@ impl Flusher {
             queue.wake_at = Some(0);
             return Step::Wait(None);
         }
+
         let now = self.shared.clock.monotonic();
         let is_paused = now < self.paused_until && !stopping && queue.proof_waiters.is_empty();
         let bytes = if is_paused { queue.records.fast.bytes } else { queue.records.bytes() };
@@ -169,15 +157,78 @@ impl Flusher {
             queue.wake_at = Some(0);
             return Step::Wait(Some(self.paused_until - now));
         }
+
         let may_wait = !stopping && !queue.is_urgent && bytes < self.group_bytes;
         let oldest_upload = self.pending.front().map(|upload| upload.started);
         match self.pacer.hold(now, queue.records.submitted, oldest_upload).filter(|_| may_wait) {
             Some(hold) => {
-                (queue.wake_at, queue.wake_at_submitted) = (Some(self.group_bytes), hold.submitted);
+                queue.wake_at = Some(self.group_bytes);
+                queue.wake_at_submitted = hold.submitted;
                 Step::Wait(Some(hold.until - now))
             }
             None => Step::Upload { includes_large: !is_paused, now },
         }
+    }
+
+    fn start_upload(&mut self, includes_large: bool, started: Duration) {
+        let (group, proof_waiters) = self.take_group(includes_large);
+        if group.is_empty() && proof_waiters.is_empty() {
+            return; // A concurrent proof found a seal.
+        }
+        let (records, waiters): (Vec<_>, Vec<_>) =
+            group.into_iter().map(|queued| (queued.record, (queued.responder, queued.permit))).collect();
+
+        let seq = self.next;
+        self.next = WalSeq(seq.0 + 1);
+        self.shared.started.store(self.next.0, Ordering::Relaxed);
+
+        let hedges = self.shared.log.hedges();
+        self.pacer.started(started, hedges - self.hedges);
+        self.hedges = hedges;
+        self.single_groups = if records.len() == 1 { self.single_groups + 1 } else { 0 };
+        self.newest_len = records.len();
+
+        let records = Arc::new(records);
+        let extents: Arc<[Extent]> = extents(&records).into();
+        let before = self.newest.replace(extents.clone());
+        let write = self.write(seq, before, records.clone());
+        // Overlapping uploads are encoded and signed in parallel.
+        let write = Some(if self.shared.log.overlaps() { spawn(write) } else { write });
+
+        let counters = &self.shared.counters;
+        add(&counters.overlapping, u64::from(!self.pending.is_empty()));
+        self.pending.push_back(Upload { seq, started, records, extents, waiters, proof_waiters, write });
+        raise(&counters.in_flight_max, self.pending.len() as u64);
+    }
+
+    /// Dequeues the records and proofs of the next group.
+    fn take_group(&self, includes_large: bool) -> (Vec<QueuedRecord>, Vec<Responder>) {
+        let mut queue = self.shared.queue.lock();
+        let group = queue.records.take(self.group_bytes, includes_large);
+        queue.is_urgent &= !queue.records.is_empty();
+        (group, std::mem::take(&mut queue.proof_waiters))
+    }
+
+    fn write(&self, seq: WalSeq, before: Option<Arc<[Extent]>>, records: Arc<Vec<Record>>) -> Write {
+        let shared = self.shared.clone();
+        let durable = WalSeq(shared.durable.load(Ordering::Acquire));
+        let version = *shared.version.lock();
+        let mode = if self.single_groups >= SEQUENTIAL_GROUPS { WaitMode::Spin } else { WaitMode::Park };
+
+        Box::pin(async move {
+            let session = shared.session;
+            let nonce = shared.nonce;
+            let parts = format::encode_as(version, session, nonce, seq, durable, before.as_deref(), &records);
+            fail_point!("store.wal.before_put");
+            // Planted bug: see tests/simulation/workloads/planted.rs.
+            fail_point!("bug.ack_before_put", {
+                tokio::spawn(async move { shared.log.write(seq, parts, mode).await });
+                return Ok(());
+            });
+            let written = shared.log.write(seq, parts, mode).await;
+            fail_point!("store.wal.after_put");
+            written
+        })
     }
 
     async fn wait(&mut self, timeout: Option<Duration>) {
@@ -188,6 +239,7 @@ impl Flusher {
                 None => pending().await,
             }
         };
+
         tokio::select! {
             biased;
             (seq, result) = poll_fn(|cx| self.poll_uploads(cx)) => match result {
@@ -214,61 +266,6 @@ impl Flusher {
         Poll::Pending
     }
 
-    /// Dequeues the records and proofs of the next group.
-    fn take_group(&self, includes_large: bool) -> (Vec<QueuedRecord>, Vec<Responder>) {
-        let mut queue = self.shared.queue.lock();
-        let group = queue.records.take(self.group_bytes, includes_large);
-        queue.is_urgent &= !queue.records.is_empty();
-        (group, std::mem::take(&mut queue.proof_waiters))
-    }
-
-    fn start_upload(&mut self, includes_large: bool, started: Duration) {
-        let (group, proof_waiters) = self.take_group(includes_large);
-        if group.is_empty() && proof_waiters.is_empty() {
-            return; // A concurrent proof found a seal.
-        }
-        let (records, waiters): (Vec<_>, Vec<_>) =
-            group.into_iter().map(|queued| (queued.record, (queued.responder, queued.permit))).collect();
-        let seq = self.next;
-        self.next = WalSeq(seq.0 + 1);
-        self.shared.started.store(self.next.0, Ordering::Relaxed);
-        let hedges = self.shared.log.hedges();
-        self.pacer.started(started, hedges - std::mem::replace(&mut self.hedges, hedges));
-        self.single_groups = if records.len() == 1 { self.single_groups + 1 } else { 0 };
-        self.newest_len = records.len();
-        let records = Arc::new(records);
-        let extents: Arc<[Extent]> = extents(&records).into();
-        let before = self.newest.replace(extents.clone());
-        let write = self.write(seq, before, records.clone());
-        // Overlapping uploads are encoded and signed in parallel.
-        let write = Some(if self.shared.log.overlaps() { spawn(write) } else { write });
-        let counters = &self.shared.counters;
-        add(&counters.overlapping, u64::from(!self.pending.is_empty()));
-        self.pending.push_back(Upload { seq, started, records, extents, waiters, proof_waiters, write });
-        raise(&counters.in_flight_max, self.pending.len() as u64);
-    }
-
-    fn write(&self, seq: WalSeq, before: Option<Arc<[Extent]>>, records: Arc<Vec<Record>>) -> Write {
-        let shared = self.shared.clone();
-        let durable = WalSeq(shared.durable.load(Ordering::Acquire));
-        let version = *shared.version.lock();
-        let mode = if self.single_groups >= SEQUENTIAL_GROUPS { WaitMode::Spin } else { WaitMode::Park };
-        Box::pin(async move {
-            let session = shared.session;
-            let nonce = shared.nonce;
-            let parts = format::encode_as(version, session, nonce, seq, durable, before.as_deref(), &records);
-            fail_point!("store.wal.before_put");
-            // Planted bug: see tests/simulation/workloads/planted.rs.
-            fail_point!("bug.ack_before_put", {
-                tokio::spawn(async move { shared.log.write(seq, parts, mode).await });
-                return Ok(());
-            });
-            let written = shared.log.write(seq, parts, mode).await;
-            fail_point!("store.wal.after_put");
-            written
-        })
-    }
-
     /// Acknowledges the contiguous prefix of finished uploads.
     fn acknowledge(&mut self) {
         while let Some(upload) = self.pending.pop_front_if(|upload| upload.write.is_none()) {
@@ -279,17 +276,13 @@ impl Flusher {
             self.pacer.flushed(latency, bytes);
             self.pacer.acknowledged(now, latency, upload.records.len(), submitted);
             self.pause_after(&upload, bytes, now);
-            let counters = &self.shared.counters;
-            add(&counters.objects, 1);
-            add(&counters.records, upload.records.len() as u64);
-            add(&counters.bytes, bytes);
-            add(&counters.empty, u64::from(upload.records.is_empty()));
-            add(&counters.proofs, upload.proof_waiters.len() as u64);
-            raise(&counters.largest_group, upload.records.len() as u64);
+            self.count_group(&upload, bytes);
+
             self.shared.sink.durable(upload.seq, &upload.records);
             let seq = upload.seq;
             self.shared.ledger.lock().push_back(Durable { seq, bytes, extents: upload.extents.clone() });
             self.shared.durable.store(seq.0 + 1, Ordering::Release);
+
             for responder in upload.into_responders() {
                 // The receiver may have been dropped.
                 let _ = responder.send(Ok(seq));
@@ -307,11 +300,22 @@ impl Flusher {
         let Some(huge) = upload.records.iter().find(|record| record.bytes.len() > HUGE_RECORD) else {
             return;
         };
+
         let is_delayed = |record: &Record| record.size() <= SMALL && record.stream != huge.stream;
         let mut taken = self.pending.iter().chain([upload]).flat_map(|upload| upload.records.iter());
         if taken.any(is_delayed) || self.shared.queue.lock().records.fast.records().any(is_delayed) {
             self.paused_until = self.paused_until.max(now + (took * PAUSE_FACTOR).min(MAX_PAUSE));
         }
+    }
+
+    fn count_group(&self, upload: &Upload, bytes: u64) {
+        let counters = &self.shared.counters;
+        add(&counters.objects, 1);
+        add(&counters.records, upload.records.len() as u64);
+        add(&counters.bytes, bytes);
+        add(&counters.empty, u64::from(upload.records.is_empty()));
+        add(&counters.proofs, upload.proof_waiters.len() as u64);
+        raise(&counters.largest_group, upload.records.len() as u64);
     }
 
     /// Ends the session and fails every upload at or after `from`.
@@ -330,10 +334,33 @@ impl Drop for Flusher {
             queue.closing || queue.abandoned
         };
         let error = if closed { WalError::Shutdown } else { WalError::Failed("flusher task exited".into()) };
+
         for upload in self.pending.drain(..) {
             reject(&self.shared, upload.into_responders(), &error);
         }
         finish(&self.shared, error);
+    }
+}
+
+/// Runs a write in its own task, which is aborted if the returned future is dropped.
+fn spawn(write: Write) -> Write {
+    let mut task = JoinSet::new();
+    task.spawn(write);
+    Box::pin(async move {
+        let joined = task.join_next().await.expect("the set has one task");
+        joined.unwrap_or_else(|error| Err(WalError::Failed(format!("WAL upload failed: {error}").into())))
+    })
+}
+
+/// Yields while the queue grows. A flush takes as much CPU time as several appends, so a busy node gains from
+/// fewer and larger groups.
+async fn gather(shared: &Shared) {
+    for _ in 0..GATHER_ROUNDS {
+        let before = shared.queue.lock().records.bytes();
+        tokio::task::yield_now().await;
+        if shared.queue.lock().records.bytes() == before {
+            return;
+        }
     }
 }
 
@@ -345,6 +372,7 @@ pub(super) fn finish(shared: &Shared, error: WalError) {
         (queue.records.clear(), std::mem::take(&mut queue.proof_waiters), error)
     };
     reject(shared, waiting.into_iter().map(|waiting| waiting.responder).chain(proof_waiters), &error);
+
     shared.memory.close();
     shared.ended.send_if_modified(|ended| {
         let first = ended.is_none();

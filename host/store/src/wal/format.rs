@@ -92,6 +92,7 @@ pub(crate) fn encode_as(
     let mut parts = Vec::with_capacity(2);
     // The place of the header, which has a digest of the rest.
     parts.push(Bytes::new());
+
     let copied = |record: &Record| {
         let payload = if record.bytes.len() < ZERO_COPY_THRESHOLD { record.bytes.len() } else { 0 };
         RECORD + record.meta.len() + payload
@@ -99,6 +100,7 @@ pub(crate) fn encode_as(
     let capacity = 8 + before.unwrap_or_default().len() * EXTENT + records.iter().map(copied).sum::<usize>();
     let mut buffer = BytesMut::with_capacity(capacity);
     put_extents(&mut buffer, before);
+
     for (index, record) in records.iter().enumerate() {
         let at = buffer.len();
         buffer.extend_from_slice(&fixed_part(record));
@@ -107,6 +109,7 @@ pub(crate) fn encode_as(
         if is_copied {
             buffer.extend_from_slice(&record.bytes);
         }
+
         let crc = crc32c_append(checksum_seed(session, seq, index), &buffer[at + 4..]);
         let crc = if is_copied { crc } else { crc32c_append(crc, &record.bytes) };
         buffer[at..at + 4].copy_from_slice(&crc.to_le_bytes());
@@ -116,13 +119,12 @@ pub(crate) fn encode_as(
         }
     }
     parts.push(buffer.freeze());
+
     let body = parts.iter().map(|part| part.len() as u64).sum();
     let count = records.len() as u32;
     let digest = version.digest(&parts);
-    let kind = Kind::Records;
-    let seq = seq.0;
-    let durable = durable.0;
-    let header = Header { kind, session, nonce, seq, durable, count, body, digest };
+    let header =
+        Header { kind: Kind::Records, session, nonce, seq: seq.0, durable: durable.0, count, body, digest };
     parts[0] = Bytes::copy_from_slice(&header.encode_as(version));
     parts
 }
@@ -148,10 +150,9 @@ pub(crate) fn encode_seal(session: Session, nonce: u128, seq: WalSeq, by: Sessio
     body.put_u64_le(by.epoch.0);
     let body = body.freeze();
     let digest = header::digest(std::slice::from_ref(&body));
-    let kind = Kind::Seal;
     let seq = seq.0;
     let len = body.len() as u64;
-    let header = Header { kind, session, nonce, seq, durable: seq, count: 0, body: len, digest };
+    let header = Header { kind: Kind::Seal, session, nonce, seq, durable: seq, count: 0, body: len, digest };
     vec![Bytes::copy_from_slice(&header.encode()), body]
 }
 
@@ -165,6 +166,7 @@ pub(crate) fn decode(session: Session, seq: WalSeq, object: &Bytes) -> Result<De
         let number = header.seq;
         return Err(damaged(format!("misplaced object: its header has number {number} of session {whose}")));
     }
+
     let body = object.slice(header::LEN..);
     let whole = body.len() as u64 == header.body
         && Version::of(object).digest(std::slice::from_ref(&body)) == header.digest;
@@ -178,6 +180,7 @@ pub(crate) fn decode(session: Session, seq: WalSeq, object: &Bytes) -> Result<De
                 Some((before, at)) => (before, body.slice(at..)),
                 None => return Err(damaged("extent list is truncated or corrupt".into())),
             };
+
             let (records, lost) = take_records(session, seq, &rest, header.count);
             if whole && lost == 0 {
                 return Ok(Decoded::Records { nonce: header.nonce, before, records });
@@ -218,6 +221,7 @@ fn put_extents(buffer: &mut BytesMut, extents: Option<&[Extent]>) {
         buffer.put_u64_le(extent.end.0);
         buffer.put_u32_le(if extent.eof { EOF } else { 0 });
     }
+
     let crc = crc32c(&buffer[at + 4..]);
     buffer[at..at + 4].copy_from_slice(&crc.to_le_bytes());
 }
@@ -227,6 +231,7 @@ fn take_extents(body: &Bytes) -> Option<(Option<Vec<Extent>>, usize)> {
     if body.len() < 8 {
         return None;
     }
+
     let count = u32_at(body, 4);
     let len = if count == u32::MAX { 0 } else { (count as usize).checked_mul(EXTENT)? };
     let end = len.checked_add(8)?;
@@ -236,6 +241,7 @@ fn take_extents(body: &Bytes) -> Option<(Option<Vec<Extent>>, usize)> {
     if count == u32::MAX {
         return Some((None, end));
     }
+
     let extents = body[8..end].chunks_exact(EXTENT).map(|bytes| Extent {
         stream: StreamId(u64_at(bytes, 0)),
         epoch: StreamEpoch(u64_at(bytes, 8)),
@@ -258,6 +264,7 @@ fn take_records(session: Session, seq: WalSeq, body: &Bytes, count: u32) -> (Vec
         if end > body.len() {
             break;
         }
+
         let crc = crc32c_append(checksum_seed(session, seq, index as usize), &body[at + 4..end]);
         // Skip a corrupt record. If its lengths are intact, the next one is still found.
         if crc == u32_at(fixed, 0) {
@@ -272,6 +279,7 @@ fn take_records(session: Session, seq: WalSeq, body: &Bytes, count: u32) -> (Vec
         }
         at = end;
     }
+
     let lost = count - records.len() as u32;
     (records, lost)
 }

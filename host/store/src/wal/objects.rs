@@ -36,6 +36,7 @@ impl ObjectLog {
             Ok(Created::Taken(found)) => found,
             Err(reason) => return Err(WalError::Failed(format!("{path}: {reason}").into())),
         };
+
         match format::decode(self.session, seq, &found) {
             Ok(Decoded::Seal { by }) => {
                 tracing::info!(session = %self.session, %by, %seq, "fenced: the WAL is sealed");

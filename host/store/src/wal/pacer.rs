@@ -139,6 +139,7 @@ impl Pacer {
             self.was_delayed = true;
             return Some(Hold { until: allowed, submitted: None });
         }
+
         let hold = self.wait_for_writers(now, submitted, oldest_upload);
         if let (Some(disk), Some(returning)) = (&mut self.disk, self.returning)
             && (hold.is_some() || disk.wait_succeeded.is_some())
@@ -157,6 +158,7 @@ impl Pacer {
         let patience = self.patience();
         let limit = *self.allowed_since.get_or_insert(now) + patience;
         let is_ending = oldest_upload.is_some_and(|started| started + self.latency <= limit);
+
         let hold = match self.returning.filter(|it| submitted < it.submitted) {
             _ if self.was_delayed && is_ending => Hold { until: limit, submitted: None },
             Some(it) => {
@@ -175,7 +177,9 @@ impl Pacer {
         let instalment = self.debt.min(self.interval / INSTALMENTS);
         self.debt -= instalment;
         self.paid_until = paid_until + instalment;
-        (self.returning, self.allowed_since, self.was_delayed) = (None, None, false);
+        self.returning = None;
+        self.allowed_since = None;
+        self.was_delayed = false;
         if let Some(disk) = &mut self.disk {
             disk.started();
         }

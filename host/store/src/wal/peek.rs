@@ -25,6 +25,7 @@ pub async fn peek(
         WalFormat::Objects => Some(object_end(store, session, from.0).await?),
         WalFormat::Files => folder::peek(store, session, nonce, from.0).await?,
     };
+
     // A gateway that reports every object as missing must not pass for a short WAL.
     store.check_cluster().await?;
     Ok(end.map(|end| SealedLog { session, nonce, form, from, end: WalSeq(end) }))

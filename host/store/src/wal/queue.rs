@@ -80,6 +80,7 @@ impl Lanes {
         } else {
             &mut self.fast
         };
+
         lane.bytes += size;
         lane.records.push_back((self.submitted, queued));
         self.submitted += 1;
@@ -93,6 +94,7 @@ impl Lanes {
             bytes += queued.record.size();
             group.push(queued);
         }
+
         // An older record in the other lane may be of the same stream.
         let before = if includes_slow { self.fast.oldest() } else { 0 };
         let fast_len = group.len();
@@ -103,9 +105,11 @@ impl Lanes {
             if self.slow_streams.get(&queued.record.stream) == Some(&number) {
                 self.slow_streams.remove(&queued.record.stream);
             }
-            (bytes, takes_any) = (bytes + queued.record.size(), false);
+            bytes += queued.record.size();
+            takes_any = false;
             group.push(queued);
         }
+
         self.is_slow_overdue = group.len() == fast_len && !self.slow.is_empty();
         group
     }

@@ -73,8 +73,10 @@ impl<'a> Scan<'a> {
             }));
             self.requested += 1;
         }
+
         let (slot, latency) = self.reads.next().await.expect("a read is in flight");
         let slot = slot?;
+
         self.quickest = self.quickest.min(latency);
         let is_queued = latency > self.quickest + MAX_QUEUE_DELAY;
         self.window = if is_queued { self.window - 1 } else { self.window + 1 }.clamp(MIN_WINDOW, MAX_WINDOW);
@@ -89,6 +91,7 @@ async fn read_slot(store: &Store, session: Session, seq: WalSeq) -> Result<Slot,
     let Some(object) = store.get(&path).await.map_err(failed)? else {
         return Ok(Slot { seq, contents: Contents::Nothing, durable: WalSeq(0), bytes: 0 });
     };
+
     check_version(&object).map_err(|error| failed(error.to_string()))?;
     let contents = match format::decode(session, seq, &object) {
         Ok(Decoded::Seal { .. }) => Contents::Seal,

@@ -88,6 +88,7 @@ impl<'a> Sealer<'a> {
         if self.log.form == WalFormat::Files || self.stop.is_some() {
             return Ok(None);
         }
+
         let slot = self.scan.next(u64::MAX).await?;
         if let Contents::Records(records) = slot.contents {
             self.log.end.0 += 1;
@@ -124,10 +125,12 @@ impl<'a> Sealer<'a> {
                 store.sync_object(&layout::wal(session, at)).await?;
                 return Ok(at);
             }
+
             // Planted bug: see tests/simulation/workloads/planted.rs.
             fail_point!("bug.skip_seal", {
                 return Ok(at);
             });
+
             fail_point!("store.seal.before_put");
             let parts = format::encode_seal(session, nonce, at, by);
             let path = layout::wal(session, at);
@@ -143,12 +146,12 @@ impl<'a> Sealer<'a> {
                 Created::Taken(found) => {
                     check_version(&found).map_err(|error| failed(error.to_string()))?;
                     let damaged = format::decode(session, at, &found).is_err();
+
                     lost_races += 1;
                     if lost_races == RACES_BEFORE_NOTICE {
                         // A busy owner that is cut off from its peers could win every race.
-                        store
-                            .create_object(&layout::seal_notice(session, self.log.nonce), "retired".into())
-                            .await?;
+                        let notice = layout::seal_notice(session, self.log.nonce);
+                        store.create_object(&notice, "retired".into()).await?;
                     }
                     self.scan = Scan::new(store, session, WalSeq(at.0 + u64::from(damaged)));
                 }
@@ -166,6 +169,7 @@ impl<'a> Sealer<'a> {
             if matches!(slot.contents, Contents::Records(_)) {
                 continue;
             }
+
             let mut durable = slot.durable;
             for wanted in (1..=LOOKAHEAD).rev() {
                 durable = durable.max(self.scan.next(wanted).await?.durable);
@@ -173,6 +177,7 @@ impl<'a> Sealer<'a> {
             if matches!(slot.contents, Contents::Seal) || durable <= slot.seq {
                 return Ok(slot);
             }
+
             // The object was acknowledged. Either it was written after our read, or it is lost and replay will
             // report it.
             self.scan = Scan::new(self.store, self.log.session, durable);

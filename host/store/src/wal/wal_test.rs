@@ -83,6 +83,7 @@ async fn acknowledged_records_replay_in_order() {
             settle().await;
         }
     }
+
     let mut last = WalSeq(0);
     for ticket in tickets {
         let seq = ticket.await.expect("durable");
@@ -90,6 +91,7 @@ async fn acknowledged_records_replay_in_order() {
         last = seq;
     }
     assert_eq!(wal.durable(), WalSeq(last.0 + 1));
+
     let log = seal(&store, N1, NONCE, WalFormat::Objects, WalSeq(0), N2).await.expect("sealed");
     assert_eq!(
         log,
@@ -101,6 +103,7 @@ async fn acknowledged_records_replay_in_order() {
             end: wal.durable()
         }
     );
+
     let records = read_back(&store, &log).await;
     assert_eq!(records.len(), 100);
     assert!(records.iter().enumerate().all(|(n, found)| *found == record(n as u64 % 7, n as u64, "x")));
@@ -470,11 +473,13 @@ async fn trim_deletes_below_the_point_where_sealing_starts() {
     for n in 0..10 {
         submit(&wal, record(n % 2, n, "x")).await.await.expect("durable");
     }
+
     // Stream 0 is committed up to 5 (its records 0, 2, 4), and stream 1 completely.
     let trim = wal.trim_point(|extent| extent.stream == StreamId(1) || extent.end <= Position(5));
     assert_eq!(trim, WalSeq(6));
     assert_eq!(wal.trim_point(|_| true), WalSeq(10));
     assert_eq!(wal.backlog(), (10, 10));
+
     faults.add(Op::Delete, "wal/", Fault::Unavailable, 3);
     wal.delete_below(trim).await;
     wal.delete_below(trim).await;
@@ -483,9 +488,11 @@ async fn trim_deletes_below_the_point_where_sealing_starts() {
         let exists = sound.objects().head(&layout::wal(N1, WalSeq(seq))).await.is_ok();
         assert_eq!(exists, seq >= 6, "{seq}");
     }
+
     let log = seal(&store, N1, NONCE, WalFormat::Objects, trim, N2).await.expect("sealed");
     assert_eq!(log.end, WalSeq(10));
     assert_eq!(read_back(&store, &log).await.len(), 4);
+
     // After recovery, everything but the seal is deleted. Node 10 is unaffected.
     let ten = start(&sound, Session { node: NodeId(10), epoch: Epoch(100) });
     submit(&ten, record(1, 0, "x")).await.await.expect("durable");
@@ -504,12 +511,15 @@ async fn zeroed_object_is_reported_with_its_streams() {
     for n in 0..6 {
         submit(&wal, record(n, 0, "x")).await.await.expect("durable");
     }
+
     for (seq, contents) in [(2, vec![0u8; 300]), (4, Vec::new())] {
         let path = layout::wal(N1, WalSeq(seq));
         sound.objects().put(&path, contents.into()).await.expect("damaged by hand");
     }
+
     let log = seal(&store, N1, NONCE, WalFormat::Objects, WalSeq(0), N2).await.expect("sealed");
     assert_eq!(log.end, WalSeq(6), "a damaged object still occupies its number");
+
     let replayed: Vec<_> = replay(&store, &log).collect().await;
     assert_eq!(replayed.len(), 6);
     for (n, object) in replayed.into_iter().enumerate() {
@@ -538,6 +548,7 @@ async fn missing_object_does_not_end_the_wal() {
         for n in 0..6 {
             submit(&wal, record(n, 0, "x")).await.await.expect("durable");
         }
+
         let lose = |seq| {
             let sound = sound.clone();
             let path = layout::wal(N1, WalSeq(seq));
@@ -546,6 +557,7 @@ async fn missing_object_does_not_end_the_wal() {
         for seq in &lost {
             lose(*seq).await;
         }
+
         let log = seal(&store, N1, NONCE, WalFormat::Objects, WalSeq(0), N2).await.expect("sealed");
         assert_eq!(log.end, WalSeq(6), "{lost:?}");
         let is_damaged = |it| match it {
@@ -555,6 +567,7 @@ async fn missing_object_does_not_end_the_wal() {
         let damaged: Vec<u64> =
             replay(&store, &log).collect::<Vec<_>>().await.into_iter().filter_map(is_damaged).collect();
         assert_eq!(damaged, lost);
+
         // The last object is lost too, but the seal proves that it existed.
         lose(5).await;
         let again = seal(&store, N1, NONCE, WalFormat::Objects, WalSeq(0), N2).await.expect("sealed");

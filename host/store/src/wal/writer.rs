@@ -149,6 +149,7 @@ impl Wal {
             Some((folder, path)) => Box::new(FolderLog::new(store, session, folder, path)),
             None => Box::new(ObjectLog { store: store.clone(), session, nonce }),
         };
+
         let shared = Arc::new(Shared {
             log,
             clock: store.env().clock.clone(),
@@ -168,6 +169,7 @@ impl Wal {
             deleted: tokio::sync::Mutex::default(),
             cut: Mutex::default(),
         });
+
         spawn_critical("wal-flusher", flusher::run(shared.clone()));
         Wal { _stop_on_drop: Arc::new(StopOnDrop { shared: shared.clone() }), shared }
     }
@@ -214,6 +216,7 @@ impl Wal {
                 queue.records.push(queued, self.shared.settings.reorders);
             }
         }
+
         let bytes = queue.records.bytes();
         let submitted = queue.records.submitted;
         if queue.wake_at.take_if(|threshold| bytes >= *threshold).is_some()
@@ -229,12 +232,17 @@ impl Wal {
     /// interval. The caller sets the timeout.
     #[doc(hidden)]
     pub async fn log_metadata(&self, bytes: Bytes, is_urgent: bool) -> Result<WalSeq, WalError> {
-        let stream = METADATA_STREAM;
-        let epoch = StreamEpoch(0);
-        let start = Position(0);
-        let record = Record { stream, epoch, start, bytes, eof: false, meta: Bytes::new() };
+        let record = Record {
+            stream: METADATA_STREAM,
+            epoch: StreamEpoch(0),
+            start: Position(0),
+            bytes,
+            eof: false,
+            meta: Bytes::new(),
+        };
         let permit = self.reserve(record.size()).await?;
         let ticket = self.submit(permit, record);
+
         if is_urgent {
             let mut queue = self.shared.queue.lock();
             queue.is_urgent = !queue.records.is_empty();
@@ -273,6 +281,7 @@ impl Wal {
                 ledger.pop_front();
             }
         }
+
         let shared = self.shared.clone();
         async move {
             let Ok(mut deleted) = shared.deleted.try_lock() else { return };
@@ -295,6 +304,7 @@ impl Wal {
     pub async fn prove(&self) -> Result<(), WalError> {
         let Some(check) = self.shared.log.check() else { return self.write_group().await.map(drop) };
         self.shared.queue.lock().check_running()?;
+
         let checked = check.await;
         if let Err(error @ WalError::Fenced { .. }) = &checked {
             flusher::finish(&self.shared, error.clone());
@@ -372,6 +382,7 @@ pub async fn look_for_seal(wal: &Wal, store: &Store) {
             return;
         }
     }
+
     // A seal ends the WAL, which is all that the caller needs.
     let _ = wal.prove().await;
 }

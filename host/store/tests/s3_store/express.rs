@@ -79,8 +79,8 @@ async fn a_spare_session_bridges_a_short_outage_but_is_never_stale() {
     for (outage_seconds, is_bridged) in [(20, true), (60, false)] {
         let (_, server) = setup().await;
         let clock = Arc::new(Skipping { real: Env::real().clock, seconds: AtomicU64::new(0) });
-        let (endpoint, env) =
-            (server.lock().unwrap().endpoint.clone(), Env { clock: clock.clone(), ..Env::real() });
+        let endpoint = server.lock().unwrap().endpoint.clone();
+        let env = Env { clock: clock.clone(), ..Env::real() };
         let store = server::open_bucket(EXPRESS_BUCKET, endpoint, crate::keys(), env);
         let wal = start(&store);
         append(&wal, 0).await;

@@ -151,6 +151,7 @@ async fn misleading_listing_hides_and_deletes_no_record() {
         for n in 0..5 {
             append(&wal, n).await;
         }
+
         // The next object fails to upload, and later ones succeed.
         server.lock().expect("not poisoned").refused = Some(format!("{:020}", 5));
         for n in 5..9 {
@@ -158,6 +159,7 @@ async fn misleading_listing_hides_and_deletes_no_record() {
             saw(&server, &format!("PUT {}", path(N1, n)), 1).await;
         }
         drop(wal);
+
         let others =
             [Session { node: NodeId(10), epoch: Epoch(9) }, Session { node: NodeId(1), epoch: Epoch(90) }];
         for other in others {
@@ -168,6 +170,7 @@ async fn misleading_listing_hides_and_deletes_no_record() {
             let mut server = server.lock().expect("not poisoned");
             (server.refused, server.quirk) = (None, quirk);
         }
+
         // The successor is another process.
         let endpoint = server.lock().expect("not poisoned").endpoint.clone();
         let process = || server::open(endpoint.clone(), keys(), store.env().clone());
@@ -179,6 +182,7 @@ async fn misleading_listing_hides_and_deletes_no_record() {
         let listings =
             server.lock().expect("not poisoned").seen.iter().filter(|it| it.starts_with("LIST")).count();
         assert_eq!(listings, 0, "recovery does not trust listings");
+
         let clean = delete_log(&store, &log).await;
         assert_eq!(clean, quirk != Quirk::Breaks, "{quirk:?}");
         server.lock().expect("not poisoned").quirk = Quirk::None;

@@ -91,6 +91,7 @@ impl Server {
         if let Some(status) = self.version_status.filter(|_| target.ends_with("=version-1")) {
             return (status, Vec::new());
         }
+
         match kind {
             "PUT" if self.refused.as_ref().is_some_and(|end| target.ends_with(end)) => {
                 ("503 Slow Down", Vec::new())
@@ -146,6 +147,7 @@ impl Server {
             Quirk::Strangers => prefix.trim_end_matches('/'),
             _ => prefix,
         };
+
         let names = self.objects.keys().filter_map(|name| name.strip_prefix(BUCKET));
         let mut names: Vec<&str> = names.filter(|name| name.starts_with(prefix)).collect();
         if self.quirk == Quirk::Hides {
@@ -157,6 +159,7 @@ impl Server {
             }
             names.reverse();
         }
+
         let mut pages: Vec<&[&str]> = names.chunks(2).collect();
         if self.quirk == Quirk::Repeats && pages.len() > 1 {
             pages.insert(1, pages[1]);
@@ -164,6 +167,7 @@ impl Server {
         if self.quirk == Quirk::Breaks && page == 1 {
             return ("503 Slow Down", Vec::new());
         }
+
         let object = |name: &&str| {
             format!(
                 "<Contents><Key>{name}</Key><Size>1</Size><ETag>1</ETag>\
@@ -223,6 +227,7 @@ async fn serve(mut stream: Box<dyn headwater_env::Connection>, server: Arc<Mutex
         let length: usize = header("content-length:").and_then(|length| length.parse().ok()).unwrap_or(0);
         let mut body = vec![0; length];
         stream.read_exact(&mut body).await.ok()?;
+
         let mut first = head.split(' ');
         let method = first.next()?.to_ascii_uppercase();
         let path = first.next()?.replace(EXPRESS_BUCKET, "bucket");
@@ -239,6 +244,7 @@ async fn serve(mut stream: Box<dyn headwater_env::Connection>, server: Arc<Mutex
             Env::real().clock.sleep(Duration::from_millis(200)).await;
             create = false;
         }
+
         let mut stalls = false;
         let mut responds = true;
         let (status, extra, answer) = {
@@ -281,6 +287,7 @@ async fn serve(mut stream: Box<dyn headwater_env::Connection>, server: Arc<Mutex
         if !responds {
             continue;
         }
+
         let length = answer.len();
         let version = match server.lock().is_ok_and(|server| server.version_status.is_some()) {
             true => "x-amz-version-id: version-1\r\nx-goog-generation: version-1\r\n",

@@ -146,9 +146,11 @@ impl Inner {
                 let mut created = (first.0..next.0).rev().take(MAX_WATCHED_CREATES).map(StreamId);
                 created.find(|id| view.close_after(*id).is_some())
             };
+
             // By then a working archive has it, and asking causes no write.
             self.env.clock.sleep(STALL - ARCHIVE_RESPONSE_TIME).await;
             let Some(id) = newest else { continue };
+
             let mut is_stalled = false;
             while !self.log.is_archived(id) {
                 let archived = self.log.archive_creation(id, self.session);

@@ -76,6 +76,7 @@ impl Inner {
             if !self.is_expired(&stream) {
                 return Ok(Some(in_use));
             }
+
             drop(in_use);
             let proven = self.confirm_ownership(&stream).await;
             self.check_session()?;
@@ -124,15 +125,6 @@ impl Inner {
         }
     }
 
-    /// The monotonic deadline of a request that starts now.
-    pub(crate) fn deadline(&self) -> Duration {
-        self.env.clock.monotonic() + self.settings.wait
-    }
-
-    pub(crate) fn remaining(&self, deadline: Duration) -> Duration {
-        deadline.saturating_sub(self.env.clock.monotonic())
-    }
-
     /// Joins or spawns the stream's opener task, which outlives cancelled callers.
     pub(crate) fn open_once(
         self: &Arc<Self>,
@@ -140,6 +132,15 @@ impl Inner {
         deadline: Duration,
     ) -> BoxFuture<'_, Result<(), StreamError>> {
         Box::pin(self.join_opener(id, deadline))
+    }
+
+    async fn join_opener(self: &Arc<Self>, id: StreamId, deadline: Duration) -> Result<(), StreamError> {
+        let mut opening = self.start_opener(id, None, Purpose::Serve);
+        match self.env.timeout_at(deadline, opening.wait_for(Option::is_some)).await {
+            Some(Ok(result)) => result.clone().unwrap_or(Ok(())),
+            Some(Err(_)) => Err(StreamError::unavailable("the stream could not be opened")),
+            None => Err(StreamError::unavailable("timed out opening the stream")),
+        }
     }
 
     /// Spawns the stream's opener, unless it is running.
@@ -154,6 +155,7 @@ impl Inner {
         if let Some(opening) = openers.get(&id).filter(|o| o.borrow().is_some() || o.has_changed().is_ok()) {
             return opening.clone();
         }
+
         let (sender, opening) = watch::channel(None);
         openers.insert(id, opening.clone());
         let inner = self.clone();
@@ -165,15 +167,7 @@ impl Inner {
         opening
     }
 
-    async fn join_opener(self: &Arc<Self>, id: StreamId, deadline: Duration) -> Result<(), StreamError> {
-        let mut opening = self.start_opener(id, None, Purpose::Serve);
-        match self.env.timeout_at(deadline, opening.wait_for(Option::is_some)).await {
-            Some(Ok(result)) => result.clone().unwrap_or(Ok(())),
-            Some(Err(_)) => Err(StreamError::unavailable("the stream could not be opened")),
-            None => Err(StreamError::unavailable("timed out opening the stream")),
-        }
-    }
-
+    /// Executes steps until the stream is loaded, or cannot be served here.
     async fn opener(
         self: &Arc<Self>,
         id: StreamId,
@@ -187,6 +181,7 @@ impl Inner {
             if self.registry.get(id).is_some() {
                 return Ok(());
             }
+
             let mut views = self.log.views();
             views.borrow_and_update();
             let view = self.log.view();
@@ -198,6 +193,7 @@ impl Inner {
             // Under an enforced policy, the command must carry the constraints that the step was checked against.
             let open = view.open_command(id, view.stream(id).map_or(StreamEpoch(0), |stream| stream.epoch));
             drop(view);
+
             match step {
                 Step::Absent | Step::Deleted | Step::Damaged(_) if !fresh => {
                     self.barrier().await?;
@@ -230,21 +226,7 @@ impl Inner {
                     if slot.is_none() {
                         slot = Some(self.reserve_slot(deadline).await?);
                     }
-                    // Commands that are queued together share a log entry. The next view shows the placement.
-                    let place = OptionFuture::from(places.then(|| self.propose_place(id, Cause::Unknown)));
-                    let proposals = join(place, self.propose_open(id, open));
-                    let rejected = tokio::select! {
-                        biased;
-                        (_, rejected) = proposals => rejected?,
-                        never = self.archive_ahead(id) => match never {},
-                    };
-                    if rejected {
-                        // The local view has changed or soon will. Retry after a short delay.
-                        self.env.clock.sleep(Duration::from_millis(5)).await;
-                        if self.remaining(deadline).is_zero() {
-                            return Err(StreamError::unavailable("the stream cannot be opened here now"));
-                        }
-                    }
+                    self.attempt_open(id, open, places, deadline).await?;
                 }
             }
         }
@@ -276,6 +258,33 @@ impl Inner {
         }
     }
 
+    /// Proposes `open`, together with the stream's placement if `places`. The next view shows the result.
+    async fn attempt_open(
+        &self,
+        id: StreamId,
+        open: Command,
+        places: bool,
+        deadline: Duration,
+    ) -> Result<(), StreamError> {
+        // Commands that are queued together share a log entry.
+        let place = OptionFuture::from(places.then(|| self.propose_place(id, Cause::Unknown)));
+        let proposals = join(place, self.propose_open(id, open));
+        let rejected = tokio::select! {
+            biased;
+            (_, rejected) = proposals => rejected?,
+            never = self.archive_ahead(id) => match never {},
+        };
+
+        if rejected {
+            // The local view has changed or soon will. Retry after a short delay.
+            self.env.clock.sleep(Duration::from_millis(5)).await;
+            if self.remaining(deadline).is_zero() {
+                return Err(StreamError::unavailable("the stream cannot be opened here now"));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns true if `Open` was rejected for a reason that a later view will show.
     async fn propose_open(&self, id: StreamId, open: Command) -> Result<bool, StreamError> {
         match self.propose(open).await? {
@@ -297,13 +306,15 @@ impl Inner {
         let Some(stream) = &view.stream(id).filter(|s| s.epoch == epoch).cloned() else {
             return Err(StreamError::unavailable("stream ownership has changed"));
         };
+
         let began = self.env.clock.monotonic();
         let close_reason = if stream.eof { view.close_reason(id) } else { None };
         let checkpoint = self.read_checkpoints(id, view.checkpoints(stream));
         let archived = self.archive_open(stream, view.index(), is_first_open(&view, epoch));
         drop(view);
         let (checkpoint, archived) = tokio::join!(checkpoint, archived);
-        let writers = match checkpoint {
+
+        let decoded = match checkpoint {
             Ok(stored) => Layers::decode(&stored)
                 .map_err(|error| StreamError::Store(format!("cannot decode the checkpoint: {error}").into())),
             Err(error @ ReadError::Unavailable { .. }) => Err(store_error(error)),
@@ -312,9 +323,10 @@ impl Inner {
                 return self.release_damaged(id, epoch).await;
             }
         };
+
         let archived = archived.map_err(|error| StreamError::Store(error.to_string().into()));
-        let writers = match archived.and(writers) {
-            Ok(writers) => writers,
+        let (writers, layers) = match archived.and(decoded) {
+            Ok(decoded) => decoded,
             Err(why) => {
                 if stream.transfer.is_some() || self.may_release_unloadable() {
                     self.release_unloadable(stream).await?;
@@ -323,12 +335,14 @@ impl Inner {
             }
         };
         fail_point!("stream.open.loaded");
+
         let timer = self.resume_timer(stream, began);
         let open =
-            Arc::new(OpenStream::new(stream, epoch, writers, timer, close_reason, &self.tails, self.now()));
+            Arc::new(OpenStream::new(stream, writers, layers, timer, close_reason, &self.tails, self.now()));
         self.registry.insert(open.clone());
         self.schedule_visit(&open);
         count(&self.counters.opens);
+
         if *self.ended.borrow() {
             self.registry.end_all(Ended::Fenced);
             return Err(StreamError::Fenced);
@@ -345,6 +359,7 @@ impl Inner {
             // A restore continues after a loss in the main store. It must know this stream to mark it as damaged.
             return self.log.archive(index).await;
         }
+
         // Only an archived open lets a restore report the stream as damaged if the WAL is lost.
         self.log.archive_later(index);
         self.log.archive_creation(stream.offsets, self.session).await
@@ -375,11 +390,13 @@ impl Inner {
                 Err(error) if error.is_loss() => error,
                 result => return result,
             };
+
             // A checkpoint may have been relocated.
             if let Err(why) = self.barrier().await {
                 let object = layout::data(first.object).to_string();
                 return Err(ReadError::Unavailable { object, reason: why.to_string() });
             }
+
             let view = self.log.view();
             let current = view.stream(id).map(|stream| view.checkpoints(stream)).unwrap_or_default();
             if current == locations {
@@ -420,6 +437,15 @@ impl Inner {
                 Ok(())
             }
         }
+    }
+
+    /// The monotonic deadline of a request that starts now.
+    pub(crate) fn deadline(&self) -> Duration {
+        self.env.clock.monotonic() + self.settings.wait
+    }
+
+    pub(crate) fn remaining(&self, deadline: Duration) -> Duration {
+        deadline.saturating_sub(self.env.clock.monotonic())
     }
 
     /// Proposes a command once. The outcome may remain unknown.

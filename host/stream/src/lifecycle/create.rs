@@ -38,10 +38,12 @@ impl Inner {
         if create.body.len() as u64 > APPEND_LIMIT {
             return Err(StreamError::TooLarge { limit: APPEND_LIMIT });
         }
+
         let deadline = self.deadline();
         if must_exist {
             self.barrier().await?;
         }
+
         loop {
             self.check_session()?;
             let existing = self.log.view().stream_by_name(&create.name).map(|stream| stream.id);
@@ -73,6 +75,7 @@ impl Inner {
                     }
                 }
             };
+
             match self.existing(id, &create, closing.after).await {
                 // The stream was deleted or has expired, so the name can be reused.
                 Err(StreamError::NotFound) if !self.remaining(deadline).is_zero() => {
@@ -106,12 +109,14 @@ impl Inner {
             matches!(closing.after, CloseAfter::Seconds(_)) || defaults.added.close_after.is_some();
         let timed = has_timer || expiry::needs_cluster_time(expected.0, expected.1);
         let now_ms = if timed { self.wait_cluster_ms(deadline).await? } else { self.wall_ms() };
+
         let object = (!create.body.is_empty()).then(|| self.first_object(create, begin, now_ms));
         let _guard = self.guard_objects(object.as_ref().map(|object| object.key));
         let body = match &object {
             None => None,
             Some(object) => Some(self.store_body(object).await?),
         };
+
         let new = CreateStream {
             name: create.name.clone(),
             content_type: create.content_type.clone(),
@@ -122,6 +127,7 @@ impl Inner {
             fork,
             retention: create.retention,
         };
+
         let is_placed = defaults.added.open_on_create && fork.is_none() && !create.eof;
         // An earlier version has no default to opt out of.
         if closing.after == CloseAfter::Never && self.log.view().version() < V20 {
@@ -137,6 +143,7 @@ impl Inner {
         } else {
             Command::CreateStream(new)
         };
+
         match self.propose(command).await? {
             Outcome::Applied(Answer::Stream(id)) => {
                 if let Some(slot) = slot {
@@ -191,6 +198,7 @@ impl Inner {
         let differs = |what| Err(StreamError::ConfigMismatch { what });
         let view = self.log.view();
         let current = view.stream(id).ok_or(StreamError::NotFound)?;
+
         let (content_type, expiry) = match (&create.fork, current.fork) {
             (None, None) => (&create.content_type, create.expiry),
             (Some(from), Some(fork)) => {
@@ -206,6 +214,7 @@ impl Inner {
             }
             _ => return differs("Stream-Forked-From"),
         };
+
         if !same_type(&info.content_type, content_type) {
             return differs("Content-Type");
         }

@@ -47,6 +47,7 @@ impl Inner {
     ) -> Result<(), StreamError> {
         let deadline = self.deadline();
         let why = DeleteReason::Requested { tail };
+
         loop {
             self.check_session()?;
             match self.unexpired(id, deadline).await? {
@@ -56,6 +57,7 @@ impl Inner {
                         return Err(self.confirm_rejection(&stream, mismatch, deadline).await?);
                     }
                     drop(in_use);
+
                     // Without a quorum the stream would stop serving and still not be deleted.
                     self.barrier().await?;
                     if self.delete_open(&stream, why).await? {
@@ -91,6 +93,7 @@ impl Inner {
             stream.change_phase(&[Phase::Releasing], Phase::Serving);
             return Ok(false);
         }
+
         let inner = self.clone();
         let stream = stream.clone();
         let deleting = tokio::spawn(async move {
@@ -104,6 +107,7 @@ impl Inner {
             stream.change_phase(&[Phase::Releasing], Phase::Serving);
             Err(StreamError::unavailable("the stream could not be deleted"))
         });
+
         let result: Result<(), StreamError> = match deleting.await {
             Ok(result) => result,
             Err(_) => Err(StreamError::unavailable("deleting the stream failed")),
@@ -125,6 +129,7 @@ impl Inner {
         let Some(stream) = &view.stream(id).cloned() else { return Err(StreamError::NotFound) };
         let step = next(&view, id, self.session);
         drop(view);
+
         match step {
             Step::Absent => return Err(StreamError::NotFound),
             Step::Deleted => return Err(StreamError::Deleted),
@@ -141,6 +146,7 @@ impl Inner {
             Step::Moved(node) if is_open(stream) => return Err(StreamError::Moved(node)),
             Step::Moved(_) | Step::Open(_) | Step::Place | Step::Damaged(_) => {}
         }
+
         match (why, self.has_expired(stream)) {
             (DeleteReason::Requested { .. }, true) => {
                 self.expire_released(stream);
@@ -150,6 +156,7 @@ impl Inner {
             (DeleteReason::Expired, false) => return Ok(false),
             (DeleteReason::Requested { .. }, false) | (DeleteReason::Expired, true) => {}
         }
+
         // The epoch in the command keeps this true: an append would have to open the stream first.
         why.check_tail(stream.end)?;
         match self.propose(Command::DeleteStream { stream: id, epoch: stream.epoch }).await? {

@@ -73,6 +73,7 @@ impl Inner {
             let expected = source.content_type.clone();
             return Err(self.reject_fork(&source, StreamError::ContentType { expected }).await);
         }
+
         let anchor = match from.at {
             ReadFrom::Start => source.start,
             ReadFrom::Now => source.tail,
@@ -81,6 +82,7 @@ impl Inner {
         if anchor < source.start {
             return Err(self.reject_fork(&source, StreamError::Gone { start: source.start }).await);
         }
+
         // Counting messages needs committed data. A byte sub-offset resolves immediately.
         let counts = from.past > 0 && is_json(&source.content_type);
         let needed = match counts {
@@ -95,6 +97,7 @@ impl Inner {
             };
             return Err(self.reject_fork(&source, why).await);
         }
+
         if let Some(open) = &source.open {
             if open.stream().published().committed < needed {
                 count(&self.counters.fork_commits);
@@ -102,6 +105,7 @@ impl Inner {
             self.wait_committed(open.stream(), needed, deadline).await?;
         }
         fail_point!("fork.committed");
+
         let view = self.log.view();
         let current =
             view.stream(source.id).filter(|it| !it.deleted && it.end >= needed).ok_or(AttemptError::Retry)?;
@@ -112,6 +116,7 @@ impl Inner {
         if chain_length(&view, current) >= MAX_FORK_CHAIN {
             return Err(AttemptError::Failed(StreamError::ForkChain));
         }
+
         let epoch = source.open.as_ref().map_or(current.epoch, |open| open.stream().epoch);
         let at = match counts {
             false => needed,
@@ -123,6 +128,7 @@ impl Inner {
                 }
             },
         };
+
         let (content_type, expiry) = inherited(create, from, current);
         let settled = Create { content_type: content_type.clone(), expiry, ..create.clone() };
         let registered =
@@ -246,6 +252,7 @@ impl Inner {
             }
             ReadFrom::Start => (fork.start, fork.start > Position(0)),
         };
+
         // Read through the fork: it has the same prefix, and the source may be deleted.
         match self.skip_messages(view, fork, first, at, from.past).await {
             Ok(end) => Ok(end == Some(at) || end.is_none() && trimmed),

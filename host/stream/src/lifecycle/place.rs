@@ -57,6 +57,7 @@ impl Inner {
             return Ok(None);
         }
         self.check_not_refused(id)?;
+
         let command = self.log.view().place_command(id, cause);
         match self.propose(command).await? {
             Outcome::Applied(Answer::Placed { node, by }) => {

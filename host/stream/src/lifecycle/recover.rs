@@ -103,6 +103,7 @@ impl Inner {
         if record.recovered {
             return Ok(Recovery::default());
         }
+
         let _running = self.track_recovery(retired);
         let lease_end = self.env.clock.monotonic() + self.remaining_lease(&view, record);
         let mut replay = Replay::new(&view, retired);
@@ -119,11 +120,13 @@ impl Inner {
         if matches!(fenced, FencedWal::Recovered) {
             return Ok(Recovery::default());
         }
+
         if let FencedWal::Sealed(store, _) = &fenced
             && view.open_count(retired) > 0
         {
             self.record_server(store, retired).await?;
         }
+
         let unknown = replay.unknown;
         if unknown > 0 {
             add(&self.counters.unknown_records, unknown);
@@ -135,6 +138,7 @@ impl Inner {
                  Retaining the session's WAL in the store"
             );
         }
+
         let recovery = self.release_batches(retired, batches, replay.finish(), lease_end).await?;
         let view = self.log.view();
         // A concurrent recovery may have found a loss that this one did not see.
@@ -145,6 +149,7 @@ impl Inner {
         {
             delete_log(&store, &log).await;
         }
+
         count(&self.counters.recoveries);
         tracing::info!(session = %retired, ?recovery, "recovered a session");
         Ok(recovery)
@@ -226,6 +231,7 @@ impl Inner {
             self.record_progress(session);
             self.spill_if_full(replay, batches).await?;
         }
+
         let from = sealer.position();
         // A file WAL reports an early end by itself.
         let needs_anchor = retired.wal == WalFormat::Objects && replay.view.wal_store(session).is_some();
@@ -239,9 +245,11 @@ impl Inner {
             tracing::error!(%session, "the WAL store is older than the metadata: it has lost this session's WAL");
             replay.lost(None);
         }
+
         let log = sealer.seal(self.session).await?;
         fail_point!("recover.sealed");
         tracing::info!(%session, from = %log.from, end = %log.end, "sealed the WAL of a retired session");
+
         let mut groups = try_replay(store, &SealedLog { from, ..log });
         while let Some(group) = groups.try_next().await? {
             if let Replayed::Damaged { object, reason, .. } = &group {
@@ -290,6 +298,7 @@ impl Inner {
             let tails = batch.ids.iter().filter_map(|id| found.remove_entry(id)).collect();
             prepared.push(batch.prepare(tails));
         }
+
         let mut remaining = prepared.len();
         let mut prepared = stream::iter(prepared).buffered(CONCURRENT_BATCHES);
         let mut recovery = Recovery::default();
@@ -302,10 +311,12 @@ impl Inner {
                     || StreamError::unavailable("the metadata log rejected the end of the recovery");
                 return Err(failure.unwrap_or_else(|| rejected().into()));
             };
+
             let lease = self.remaining(lease_end);
             if !lease.is_zero() {
                 self.env.clock.sleep(lease).await;
             }
+
             remaining -= 1;
             failure = failure.or(deferred);
             let last = remaining == 0 && failure.is_none();
@@ -331,12 +342,14 @@ impl Inner {
         let ids: BTreeSet<StreamId> = streams.iter().map(|stream| stream.run.stream).collect();
         let bytes: u64 = streams.iter().filter_map(|stream| stream.run.run).map(|run| run.bytes()).sum();
         let damaged = streams.iter().filter(|stream| stream.damaged).count() as u64;
+
         // The uploads and the wait for the lease are part of the outage.
         if let Some(now_ms) = self.latest_ms() {
             for stream in &mut streams {
                 stream.now_ms = stream.now_ms.max(now_ms);
             }
         }
+
         // A restored archive can lack the upgrade that its WALs followed. The data must be recovered anyway.
         let command = if reasons.is_empty() || self.log.view().version() < V20 {
             Command::RecoverSession { session: retired, streams, last }
@@ -347,6 +360,7 @@ impl Inner {
         if let Outcome::Rejected(Rejection::NotRegistered { .. }) = outcome {
             return Err(StreamError::Fenced.into());
         }
+
         count(&self.counters.recovery_parts);
         add(&self.counters.recovered_streams, ids.len() as u64);
         add(&self.counters.recovered_bytes, bytes);
@@ -355,6 +369,7 @@ impl Inner {
         recovery.streams += ids.len() as u64;
         recovery.bytes += bytes;
         recovery.damaged += damaged;
+
         let view = self.log.view();
         match ids.into_iter().find(|id| is_open_in(&view, *id, retired).is_some()) {
             Some(stream) => {

@@ -127,11 +127,13 @@ impl Inner {
             }
         }
         fail_point!("close.flushed");
+
         // A transfer that was cancelled and immediately restarted may find the stream unflushed.
         if reason == ReleaseReason::Transfer && !(self.is_transferring(stream) && stream.is_flushed()) {
             stream.change_phase(&[Phase::Flushing], Phase::Serving);
             return Ok(());
         }
+
         let renewal = match self.date_uses(stream).await {
             Ok(renewal) => renewal,
             Err(error) => {
@@ -142,6 +144,7 @@ impl Inner {
         if !stream.change_phase(&[Phase::Flushing], Phase::Releasing) {
             return Ok(());
         }
+
         let command =
             release_command(stream.id, stream.epoch, stream.assigned(), stream.usage.touched_ms(), renewal);
         let outcome = self.settle(command).await?;
@@ -150,6 +153,7 @@ impl Inner {
             count(&self.counters.closes);
             return Ok(());
         }
+
         tracing::warn!(stream = %stream.id, ?outcome, "stream release was rejected; resuming service");
         count(&self.counters.closes_rejected);
         stream.change_phase(&[Phase::Releasing], Phase::Serving);

@@ -35,24 +35,28 @@ pub fn next(view: &View, id: StreamId, session: Session) -> Step {
     if stream.deleted {
         return Step::Deleted;
     }
-    let waits = view.waits_for_recovery(stream);
-    if stream.ownership == Ownership::Opened(session) && waits.is_none() {
+
+    let unrecovered = view.waits_for_recovery(stream);
+    if stream.ownership == Ownership::Opened(session) && unrecovered.is_none() {
         return Step::Load(stream.epoch);
     }
-    let open = match waits {
+
+    let open = match unrecovered {
         Some(ended) => Step::WaitForRecovery(ended),
         None if stream.damaged => Step::Damaged(stream.end),
         None => Step::Open(stream.epoch),
     };
+    let can_open = unrecovered.is_none() && !stream.damaged;
+
     match view.effective(stream) {
         Effective::Unregistered => Step::Absent,
-        it if waits.is_none() && !stream.damaged && has_to_be_placed(view, it, session.node) => Step::Place,
+        effective if can_open && has_to_be_placed(view, effective, session.node) => Step::Place,
         Effective::Placed(node) if node == session.node => open,
         Effective::Placed(node) => Step::Moved(node),
         Effective::Opened(other) => Step::Moved(other.node),
         Effective::Transferring(transfer) if transfer.target != session.node => Step::Moved(transfer.target),
         Effective::Transferring(_) => match stream.ownership {
-            Ownership::Opened(_) if waits.is_none() => Step::WaitForTransfer,
+            Ownership::Opened(_) if unrecovered.is_none() => Step::WaitForTransfer,
             _ => open,
         },
         Effective::Unplaced | Effective::Closed(_) => open,

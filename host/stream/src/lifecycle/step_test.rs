@@ -120,6 +120,7 @@ fn next_step_for_each_ownership_state() {
     let epoch = StreamEpoch;
     let moved = |node| Step::Moved(NodeId(node));
     let waits = Step::WaitForRecovery(session(1, 100));
+
     type Way = fn(&mut Fixture);
     let rows: Vec<(&str, Way, [Step; 2])> = vec![
         ("unplaced", |_| {}, [Step::Place, Step::Place]),
@@ -228,6 +229,7 @@ fn next_step_for_each_ownership_state() {
             [Step::Absent, Step::Absent],
         ),
     ];
+
     for (name, way, expected) in rows {
         let mut fixture = Fixture::new();
         way(&mut fixture);

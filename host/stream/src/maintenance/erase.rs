@@ -204,10 +204,12 @@ impl Eraser<'_> {
         for (object, index) in self.inner.read_indexes(objects).await {
             sources.push(Source { object, index: index?, owner: round.trimmed.get(&object).copied() });
         }
+
         let earlier = self.deleted.clone();
         let view = round.view.clone();
         let findings = self.inner.env.blocking(move || Findings::of(&earlier, &view, sources)).await;
         let Findings { mut affected, clean, checked } = findings;
+
         if round.view.version() < V18 {
             self.clean.extend(clean.iter().map(|(object, _)| *object));
             self.sizes.0.extend(clean);
@@ -216,6 +218,7 @@ impl Eraser<'_> {
             self.progress.found += u64::from(self.affected.insert(source.object));
         }
         (self.report)(self.progress);
+
         affected.retain(|source| !unread.contains(source.object));
         if !affected.is_empty() {
             let live = self.inner.find_live(affected).await;

@@ -71,10 +71,12 @@ impl Inner {
             candidates.retain(|object| !view.accounts_for(*object));
             view
         };
+
         forget_known(&mut candidates);
         if candidates.is_empty() {
             return true;
         }
+
         // Abandoned commands may still be in flight. A session's commands apply in order, so this no-op
         // settles them all.
         if self.settle(Command::Forget { objects: Vec::new() }).await.is_err() {
@@ -85,12 +87,14 @@ impl Inner {
         if candidates.is_empty() {
             return true;
         }
+
         self.env.blocking(move || view.verify_references()).await;
         if note_reached(&*self.log, &self.stores.main).await {
             let gone = collect::delete(&self.stores.main, &Vec::from_iter(candidates.iter().copied())).await;
             add(&self.counters.leftovers_deleted, gone.len() as u64);
             candidates.retain(|object| !gone.contains(object));
         }
+
         self.orphans.objects.lock().extend(&candidates);
         candidates.is_empty()
     }

@@ -41,6 +41,7 @@ impl Planner {
         if stream.runs.len() < MIN_RUNS {
             return Vec::new();
         }
+
         let windows = MergeWindows::of(state, stream.id, now_ms);
         // Skip trimmed runs retained for forks, which may have gaps.
         let from = stream.start.max(self.lost_until);
@@ -52,6 +53,7 @@ impl Planner {
         if self.sweep.is_none() && self.seen == Some(stream.end) {
             return Vec::new();
         }
+
         let failed_until = std::mem::take(&mut self.failed_until);
         let merges = |page: &Page| page.merges(windows, failed_until, run_bytes);
         let mut recent = Page::around(&stream.runs, from, self.seen.unwrap_or(stream.end).max(from));
@@ -68,6 +70,7 @@ impl Planner {
                 self.sweep = None;
             }
         }
+
         let newer = merges(&recent);
         self.seen = newer.iter().map(|runs| runs[0].start).min().or(recent.end()).or(Some(stream.end));
         newer.into_iter().chain(older).collect()

@@ -200,6 +200,7 @@ impl Inner {
         unread: &mut Unread<'_>,
     ) -> Result<bool, StreamError> {
         let read = self.read_bytes(live.iter().map(|it| (it.stream, it.piece)).collect()).await;
+
         let view = self.log.view();
         let mut outputs = BTreeMap::new();
         for (it, read) in live.iter().zip(read) {
@@ -212,6 +213,7 @@ impl Inner {
                     continue;
                 }
             };
+
             // The command carries each run's original timestamp.
             let output = outputs.entry((packing == Packing::Unchanged).then_some(source));
             let (writer, copied) = output.or_insert_with(|| (Writer::new(0), Vec::new()));
@@ -227,6 +229,7 @@ impl Inner {
                 copied.push(it);
             }
         }
+
         let mut objects = Vec::new();
         let mut moves = Vec::new();
         for (writer, copied) in outputs.into_values() {
@@ -237,6 +240,7 @@ impl Inner {
         if objects.is_empty() {
             return Ok(false);
         }
+
         let targets: Vec<ObjectKey> = moves.iter().map(|it| it.to.object()).collect();
         self.install(objects, Command::Relocate { moved: moves }).await?;
         let view = self.log.view();

@@ -22,6 +22,7 @@ impl Inner {
     pub(crate) async fn sweep(self: &Arc<Self>) -> Result<usize, StreamError> {
         self.check_session()?;
         let Some(now) = self.earliest_ms().map(|now| now.saturating_sub(GRACE_MS)) else { return Ok(0) };
+
         let view = self.log.view();
         let mut deletes = JoinSet::new();
         for stream in view.expired(now).filter(|it| view.waits_for_recovery(it).is_none()).take(BATCH_SIZE) {
@@ -29,6 +30,7 @@ impl Inner {
             let inner = self.clone();
             deletes.spawn(async move { inner.propose(command).await });
         }
+
         let proposed = deletes.len();
         let mut deleted = 0;
         let mut failed = None;
@@ -46,6 +48,7 @@ impl Inner {
                 Err(_) => failed = Some(StreamError::unavailable("delete task failed")),
             }
         }
+
         add(&self.counters.swept, deleted);
         add(&self.counters.deletes, deleted);
         failed.map_or(Ok(proposed), Err)

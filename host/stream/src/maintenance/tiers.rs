@@ -44,7 +44,9 @@ fn choose_whole(runs: &[Run], largest: u64) -> Option<Range<usize>> {
             if bytes + run.bytes() > largest {
                 break;
             }
-            (count, bytes, biggest) = (count + 1, bytes + run.bytes(), run.bytes().max(biggest));
+            count += 1;
+            bytes += run.bytes();
+            biggest = run.bytes().max(biggest);
         }
         let is_balanced = 2 * bytes >= 3 * biggest;
         if is_balanced && (count >= MIN_FINAL_RUNS || bytes > largest / 2) {
@@ -69,7 +71,8 @@ fn choose(runs: &[Run], largest: u64, is_final: bool) -> Option<Range<usize>> {
                 if should_merge(&runs[from..i], bytes, min_runs) {
                     return Some(from..i);
                 }
-                (from, bytes) = (i, 0);
+                from = i;
+                bytes = 0;
             }
             if run.bytes() >= class {
                 from = i + 1;

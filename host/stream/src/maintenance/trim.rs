@@ -96,10 +96,12 @@ impl Inner {
                 })?;
             }
         }
+
         // After a loss of data, the position may be within another record.
         if self.log.view().stream(id).is_some_and(|stream| stream.offsets != lineage) {
             return Err(changed());
         }
+
         match self.propose(Command::Trim { stream: id, start }).await? {
             Outcome::Applied(_) | Outcome::Redundant(_) => Ok(self.start_of(id).max(start)),
             Outcome::Rejected(Rejection::NoStream(_)) => Err(self.deleted(id)),
@@ -153,6 +155,7 @@ impl Inner {
             });
             whole_runs.or(first_kept).map(|_| (id, Overdue { stream: id, whole_runs, first_kept }))
         };
+
         let mut batch: BTreeMap<_, _> =
             view.due_for_trim(now_ms).take(BATCH_SIZE).filter_map(&mut check).collect();
         for id in view.watched_for_trim(*cursor).take(MAX_WATCHED) {
@@ -162,6 +165,7 @@ impl Inner {
             batch.extend(check(id));
             *cursor = id;
         }
+
         if batch.is_empty() && view.watched_for_trim(*cursor).next().is_none() {
             *cursor = StreamId(0);
             searched

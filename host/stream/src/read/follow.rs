@@ -66,6 +66,7 @@ impl Inner {
         if self.is_finished_and_released(id) {
             return Box::pin(self.read(id, ReadFrom::At(from), limit)).await;
         }
+
         loop {
             self.check_session()?;
             // Box everything but the wait to keep this future small. Thousands of readers park here.
@@ -82,6 +83,7 @@ impl Inner {
                 }
                 opened => opened?,
             };
+
             let stream = in_use.stream().clone();
             let waiting = Waiting::new(self, &stream);
             let mut watch = stream.watch();
@@ -90,6 +92,7 @@ impl Inner {
             });
             drop(self.env.timeout_at(end, ready).await);
             drop(waiting);
+
             // The long-poll wait does not count against the request deadline.
             let deadline = self.deadline();
             let phase = stream.published().phase;
@@ -105,6 +108,7 @@ impl Inner {
                 }
                 Phase::Serving | Phase::Flushing => {}
             }
+
             let left = self.remaining(deadline);
             let at = ReadFrom::At(from);
             match Box::pin(self.env.timeout(left, self.read_open(in_use, at, NOWHERE, limit, deadline))).await

@@ -144,6 +144,7 @@ impl Streams {
         // The last byte belongs to the last message, whether or not it is a separator.
         let mut at = range.end.0.saturating_sub(1);
         let floor = range.start.0.max(at.saturating_sub(MAX_TAIL as u64));
+
         let mut found = 0;
         let mut window = count.saturating_mul(BYTES_PER_MESSAGE);
         while at > floor {
@@ -152,6 +153,7 @@ impl Streams {
             if reservation.is_none() {
                 window = window.min(SMALL_WINDOW);
             }
+
             meter(window).map_err(HistoryError::RateLimited)?;
             let pieces = self.pieces(info.id, Position(at - window)..Position(at)).await?;
             for piece in pieces.iter().rev() {
@@ -165,10 +167,12 @@ impl Streams {
                     rest = &rest[..separator];
                 }
             }
+
             window *= GROWTH;
             // Reads from memory never wait.
             tokio::task::yield_now().await;
         }
+
         match range.end.0 - range.start.0 > MAX_TAIL as u64 {
             true => Err(HistoryError::TooLarge { fitting: found }),
             false => Ok(range.start),

@@ -117,6 +117,7 @@ impl Inner {
             if let Some(in_use) = self.unexpired(id, deadline).await? {
                 return Ok(Location::Here(in_use));
             }
+
             self.barrier().await?;
             let mut views = self.log.views();
             views.borrow_and_update();
@@ -124,6 +125,7 @@ impl Inner {
             let step = next(&view, id, self.session);
             let Some(stream) = &view.stream(id).cloned() else { return Err(StreamError::NotFound) };
             drop(view);
+
             let open = matches!(stream.ownership, Ownership::Opened(_));
             match step {
                 Step::Absent => return Err(StreamError::NotFound),
@@ -169,6 +171,7 @@ impl Inner {
             return Err(AttemptError::Retry);
         }
         stream.usage.touch(self.latest_ms());
+
         let seen = stream.published();
         match seen.phase {
             Phase::Serving | Phase::Flushing => {}
@@ -179,6 +182,7 @@ impl Inner {
             Phase::Ended(Ended::Fenced) => return Err(StreamError::Fenced.into()),
             Phase::Ended(_) => return Err(AttemptError::Retry),
         }
+
         let start = self.start_of(stream.id);
         let position = match from {
             ReadFrom::Start => start,
@@ -193,6 +197,7 @@ impl Inner {
                 if gone { StreamError::Gone { start } } else { StreamError::BeyondTail { tail } }.into()
             );
         }
+
         let end = tail.min(before);
         let (next, body) = self.bytes_of(&stream, position, end, limit).await?;
         let mut read = Read {
@@ -204,6 +209,7 @@ impl Inner {
             expires_ms: stream.expires_ms(),
             body: hold(body, in_use),
         };
+
         if read.up_to_date
             && let Err(error) = self.confirm_ownership(&stream).await
         {
@@ -211,7 +217,8 @@ impl Inner {
                 return Err(error.into());
             }
             // Serve the durable bytes, but make no claim about the tail.
-            (read.up_to_date, read.eof) = (false, false);
+            read.up_to_date = false;
+            read.eof = false;
         }
         Ok(read)
     }
@@ -230,6 +237,7 @@ impl Inner {
         if let Some(read) = self.in_memory(stream, position, end, limit) {
             return Ok(read);
         }
+
         let view = self.log.view();
         let committed =
             view.stream(stream.id).filter(|s| s.epoch == stream.epoch).ok_or(AttemptError::Retry)?.clone();
@@ -238,6 +246,7 @@ impl Inner {
         if next != committed.end || next >= end || left == 0 {
             return Ok((next, body));
         }
+
         match self.in_memory(stream, next, end, left) {
             Some((next, rest)) => Ok((next, body.chain(rest).boxed())),
             // Evicted since the view was taken. Some clients read only one response, so include it if it fits.
@@ -286,6 +295,7 @@ impl Inner {
         if has_gap && position == stream.end {
             return Err(StreamError::Damaged { at: position }.into());
         }
+
         let end = stream.end.min(before);
         let (next, body) = self.object_bytes(self.log.view(), stream, position, end, limit).await?;
         Ok(Read {

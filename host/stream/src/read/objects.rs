@@ -92,6 +92,7 @@ impl Inner {
         let empty = || StreamError::Store("unexpected empty run".into());
         let from = pieces.first().ok_or_else(empty)?.from;
         let to = pieces.last().ok_or_else(empty)?.to;
+
         let mut reader = RangeReader {
             log: self.log.clone(),
             cache: self.cache.clone(),
@@ -102,6 +103,7 @@ impl Inner {
             pieces,
         };
         let first = reader.next().await?.ok_or_else(empty)?;
+
         // The response has started. If the store hangs, abort it rather than stall the client.
         let wait = self.settings.wait;
         let rest = stream::unfold((reader, self.env.clone()), move |(mut reader, env)| async move {

@@ -55,6 +55,7 @@ async fn local_clock_alone_expires_nothing() {
         let right = cluster.start(2, 100, options(), Crash::never());
         let (wrong, clock) = start_off(&cluster, off_ms);
         let old = new(&right, "/old").await;
+
         // One stream is released. The other is open, with an append made before cluster time is known.
         wrong.streams.info(old).await.expect("not over");
         assert_eq!(wrong.put(old, "y").await, Position(2));
@@ -63,6 +64,7 @@ async fn local_clock_alone_expires_nothing() {
         let early = wrong.streams.create(a_minute("/new")).await;
         assert!(matches!(early, Err(StreamError::Unavailable { .. })), "{early:?}");
         wrong.new_stream("/lasting", "").await;
+
         // Once cluster time is known, it becomes the time of that use.
         super::pause(Duration::from_secs(50)).await;
         clock.known.store(true, Ordering::Relaxed);
@@ -73,6 +75,7 @@ async fn local_clock_alone_expires_nothing() {
             wrong.streams.info(id).await.expect("not over here");
             right.streams.info(id).await.expect("nor elsewhere");
         }
+
         super::pause(Duration::from_secs(20)).await;
         for id in [old, new] {
             for process in [&wrong, &right] {

@@ -143,6 +143,7 @@ impl Cluster {
         };
         let outcomes = self.apply(&Entry::Register(Register { session, nonce, continues: None, info }));
         assert!(matches!(outcomes[..], [Outcome::Applied(_)]), "{outcomes:?}");
+
         let log = Arc::new(FakeLog {
             cluster: self.clone(),
             session,
@@ -156,6 +157,7 @@ impl Cluster {
             most: AtomicU64::new(0),
             ended: watch::Sender::new(None),
         });
+
         let objects = Arc::new(Mortal { inner: self.objects.clone(), crash: crash.clone() });
         let store = Store::from_object_store(objects, Kind::Memory, self.env_of(node));
         let store = store.with_memory(*self.memory.lock());

@@ -35,12 +35,14 @@ async fn fork_chain_inherits_bytes_and_offsets_on_every_node() {
     let (cluster, p) = one();
     let root = p.new_stream("/0", "A").await;
     p.put(root, "B").await;
+
     let first = new(&p, forked("/1", "/0", ReadFrom::Now)).await;
     assert_eq!((first.start, first.tail), (Position(0), Position(2)));
     assert_eq!(p.streams.counters().fork_commits, 1, "the inherited data is committed");
     p.put(root, "lost to the fork").await;
     assert_eq!(p.put(first.id, "C").await, Position(3));
     p.put(first.id, "D").await;
+
     let body = Create { body: Bytes::from_static(b"E"), ..forked("/2", "/1", ReadFrom::At(Position(3))) };
     let second = new(&p, body).await;
     assert_eq!(second.tail, Position(4));
@@ -49,6 +51,7 @@ async fn fork_chain_inherits_bytes_and_offsets_on_every_node() {
     for id in [root, first.id, second.id, third.id] {
         p.streams.close(id).await.expect("closes");
     }
+
     let two = cluster.start(2, 100, options(), Crash::never());
     for p in [&p, &two] {
         assert_eq!(p.all(first.id).await, "ABCD");
@@ -63,6 +66,7 @@ async fn fork_chain_inherits_bytes_and_offsets_on_every_node() {
         let few = p.streams.read(second.id, ReadFrom::Start, 1).await.expect("a read");
         assert_eq!((few.next, few.up_to_date), (Position(1), false), "a read ends where a run ends");
     }
+
     two.set_slots(1, 0);
     two.put(first.id, "!").await;
     assert_eq!(two.all(first.id).await, "ABCD!", "inherited objects and its own tail in one response");
@@ -174,6 +178,7 @@ async fn creation_of_a_trimmed_fork_is_idempotent() {
     };
     new(&p, json("/json", "1,\n2,\n3,")).await;
     p.new_stream("/bytes", "123456").await;
+
     for (source, start, past_it) in [("/json", 2, 3), ("/bytes", 1, 6)] {
         for (number, from) in [ReadFrom::Start, ReadFrom::At(Position(0))].into_iter().enumerate() {
             let name = format!("{source}/{number}");
@@ -182,6 +187,7 @@ async fn creation_of_a_trimmed_fork_is_idempotent() {
             let more = Append { content_type: Some(kind.to_string()), ..text("4,") };
             p.streams.append(fork.id, more).await.expect("taken");
             p.streams.close(fork.id).await.expect("closes");
+
             let refuses = async |what: &str| {
                 let other = refused(&p, past(&name, source, from, 1)).await;
                 assert!(matches!(other, StreamError::ConfigMismatch { .. }), "{name} {what}: {other:?}");
@@ -193,9 +199,11 @@ async fn creation_of_a_trimmed_fork_is_idempotent() {
                 let again = p.create(past(&name, source, from, 2)).await;
                 assert!(matches!(&again, Ok(Created::Existing(info)) if info.id == fork.id), "{again:?}");
             }
+
             let beyond = refused(&p, past(&name, source, ReadFrom::At(Position(6)), past_it)).await;
             assert!(matches!(beyond, StreamError::ConfigMismatch { .. }), "{name}: {beyond:?}");
         }
+
         let id = p.log.view().stream_by_name(source).expect("the source").id;
         p.streams.delete(id).await.expect("deletes");
         let again = p.create(past(&format!("{source}/0"), source, ReadFrom::Start, 2)).await;
@@ -225,6 +233,7 @@ async fn sub_offsets_count_json_messages_or_bytes() {
     let source = new(&p, json("/j", "{\"a\":[1,2]},\n\"x,\\\",y\",")).await;
     let append = Append { content_type: Some("application/json".into()), ..text("3,\n4,") };
     p.streams.append(source.id, append).await.expect("taken");
+
     let first = ReadFrom::Start;
     let second = ReadFrom::At(Position(22));
     let tail = Position(27);
@@ -239,12 +248,14 @@ async fn sub_offsets_count_json_messages_or_bytes() {
         let other = refused(&p, past(&name, "/j", from, n % 2 + 1)).await;
         assert!(matches!(other, StreamError::ConfigMismatch { .. }), "{other:?}");
     }
+
     for from in [first, second] {
         let short = refused(&p, past("/f", "/j", from, 3)).await;
         assert_eq!(short, StreamError::ForkBeyondTail { tail }, "the next append is another one");
     }
     let none = refused(&p, past("/f", "/j", ReadFrom::At(tail), 1)).await;
     assert_eq!(none, StreamError::ForkBeyondTail { tail });
+
     p.new_stream("/b", "abcdef").await;
     new(&p, past("/b1", "/b", ReadFrom::Start, 4)).await;
     let last = new(&p, past("/b2", "/b1", ReadFrom::At(Position(1)), 1)).await;
@@ -276,6 +287,7 @@ async fn chains_deleted_in_any_order_leave_nothing() {
             ids.push(new(&p, forked(&format!("/{n}"), &format!("/{}", n - 1), ReadFrom::Now)).await.id);
             p.put(ids[n], "y").await;
         }
+
         for n in order {
             let before = p.all(ids[3]).await;
             p.streams.delete(ids[n]).await.expect("deletes");
@@ -294,6 +306,7 @@ async fn chains_deleted_in_any_order_leave_nothing() {
             }
             assert_eq!(p.all(ids[3]).await, before, "{order:?}: the last fork keeps its bytes");
         }
+
         let rest = order.iter().skip_while(|n| **n != 3).skip(1);
         for n in rest {
             p.streams.delete(ids[*n]).await.expect("deletes");
@@ -426,11 +439,13 @@ async fn mass_expiry_is_swept_in_batches() {
         };
         assert!(matches!(p.log.now(Command::CreateStream(create)), Outcome::Applied(_)));
     }
+
     let used = cluster.view().stream_by_name(&format!("/{}", count - 1)).expect("it").id;
     super::pause(Duration::from_secs(4)).await;
     p.put(used, "x").await;
     super::pause(Duration::from_secs(3)).await;
     assert_eq!(p.streams.sweep().await, Ok(0), "clocks may differ a little");
+
     super::pause(Duration::from_secs(4)).await;
     let mut parts = 0;
     while p.streams.sweep().await.expect("a part") > 0 {

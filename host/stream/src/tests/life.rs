@@ -82,6 +82,7 @@ async fn idle_streams_are_released_and_reopened() {
     let producer = |seq| Append { producer: Some(Producer { id: "p".into(), epoch: 0, seq }), ..text("x") };
     assert!(!p.streams.append(id, producer(0)).await.expect("new").duplicate);
     p.streams.append(id, Append { seq: Some("5".into()), ..text("y") }).await.expect("seq");
+
     // Polling with `info` keeps a stream open; polling with `look` does not.
     for _ in 0..50 {
         p.streams.info(id).await.expect("there");
@@ -94,8 +95,10 @@ async fn idle_streams_are_released_and_reopened() {
     }
     assert_eq!(ownership(&cluster, id), Ownership::Closed(NodeId(1)));
     assert_eq!((p.streams.open_count(), p.streams.counters().idle_closes), (0, 1));
+
     assert_eq!(p.all(id).await, "xy", "read without opening");
     assert_eq!(p.streams.open_count(), 0);
+
     assert!(p.streams.append(id, producer(0)).await.expect("again").duplicate, "producers survive");
     let low = Append { seq: Some("4".into()), ..text("z") };
     assert_eq!(

@@ -166,6 +166,7 @@ async fn sealed_owner_returns_no_final_rejection() {
         let Ok(Created::New(info)) = one.streams.create(ttl).await else { panic!() };
         let id = info.id;
         one.put(id, "a").await;
+
         one.log.lag();
         cluster.evict(&two, one.session);
         two.streams.recover(one.session).await.expect("recovered");
@@ -173,6 +174,7 @@ async fn sealed_owner_returns_no_final_rejection() {
             two.put(id, "b").await;
             super::pause(Duration::from_secs(4)).await;
         }
+
         let fork = ForkFrom {
             source: "/ttl".into(),
             id: Some(id),
@@ -194,6 +196,7 @@ async fn sealed_owner_returns_no_final_rejection() {
                 streams.append(id, html()).await.err()
             }
         };
+
         assert_eq!(refused, Some(StreamError::Fenced), "request {request}");
         assert_eq!(two.all(id).await, "xabbb");
     }
@@ -404,6 +407,7 @@ async fn unsupported_wal_version_is_not_loss() {
         let one = cluster.start(1, 100, options(), Crash::never());
         let id = one.new_stream("/a", "").await;
         one.streams.append(id, Append { seq: Some("1".into()), ..text("a") }).await.expect("taken");
+
         let epoch = cluster.view().stream(id).expect("it").epoch;
         if in_checkpoint {
             let mut writer = object::Writer::new(0);
@@ -419,10 +423,12 @@ async fn unsupported_wal_version_is_not_loss() {
             let permit = one.streams.wal().reserve(record.size()).await.expect("memory");
             one.streams.wal().submit(permit, record).await.expect("durable");
         }
+
         one.crash.now();
         let logged = log_of_the_first(&cluster).await;
         let two = cluster.start(2, 100, options(), Crash::never());
         cluster.evict(&two, one.session);
+
         let why = two.streams.recover(one.session).await.expect_err("of another build").to_string();
         let versions = format!("found version {other}, this build reads version {known}");
         assert!(why.contains(&versions), "{why}");
@@ -646,6 +652,7 @@ async fn transient_recovery_read_error_is_not_loss() {
         one.streams.close(id).await.expect("closed");
         one.streams.append(id, producer("q", 0)).await.expect("taken");
         one.crash.now();
+
         let known = cluster.view().stream(id).expect("it").checkpoint.expect("of its writers");
         let logged = cluster.keys().await.into_iter().rfind(|key| key.starts_with("wal/1/100/"));
         // Doing it twice restores the object.
@@ -655,6 +662,7 @@ async fn transient_recovery_read_error_is_not_loss() {
                 false => cluster.damage(logged.as_ref().expect("logged")).await,
             }
         };
+
         change().await;
         let two = cluster.start(2, 100, options(), Crash::never());
         cluster.evict(&two, one.session);
@@ -662,6 +670,7 @@ async fn transient_recovery_read_error_is_not_loss() {
             cluster.env().clock.sleep(Duration::from_secs(1)).await;
             change().await;
         });
+
         assert_eq!(recovery.expect("recovered").damaged, 0, "checkpoint: {checkpoint}");
         for writer in ["p", "q"] {
             assert!(two.streams.append(id, producer(writer, 0)).await.expect("known").duplicate, "{writer}");

@@ -50,6 +50,7 @@ async fn start(world: &World, objects: &Arc<InMemory>) -> Node {
     let raft = headwater_raft::Options::new("0.0.0.0:4637".parse().expect("an address"));
     let started = Metadata::start(dir, raft, epoch, env.clone(), Arc::new(Builtin), Arc::new(NoHooks)).await;
     let metadata = started.expect("raft starts");
+
     let session = Session { node: NodeId(1), epoch: Epoch(epoch) };
     let nonce = env.entropy.u128();
     let info = NodeInfo {
@@ -66,11 +67,13 @@ async fn start(world: &World, objects: &Arc<InMemory>) -> Node {
     while let Err(error) = metadata.register(register.clone()).await {
         assert!(matches!(error, headwater_raft::RegisterError::Unavailable(_)), "{error}");
     }
+
     let store = Store::from_object_store(objects.clone(), Kind::Memory, env.clone());
     let cache = BlockCache::new(&store, 1 << 20, 1 << 16);
     let options = Options { commit_age: Duration::from_millis(300), ..Options::default() };
     let log = Arc::new(metadata.clone());
     let streams = Streams::start(Start { log, store, cache, session, nonce, env, lease: None, options });
+
     for retired in metadata.view().unrecovered().map(|retired| retired.session).collect::<Vec<_>>() {
         streams.recover(retired).await.expect("recovers");
     }
@@ -116,6 +119,7 @@ async fn power_loss_keeps_acknowledged_appends() {
         };
         ids.push(info.id);
     }
+
     let acknowledged: Arc<Mutex<Vec<(StreamId, String)>>> = Arc::default();
     for round in 0..6u64 {
         let mut writers = tokio::task::JoinSet::new();
@@ -133,10 +137,12 @@ async fn power_loss_keeps_acknowledged_appends() {
                 }
             });
         }
+
         super::pause(Duration::from_millis(100 + round * 137)).await;
         world.crash("n1");
         writers.shutdown().await;
         node = start(&world, &objects).await;
+
         for id in &ids {
             let there = all(&node.streams, *id).await;
             for (_, word) in acknowledged.lock().iter().filter(|(to, _)| to == id) {
@@ -144,5 +150,6 @@ async fn power_loss_keeps_acknowledged_appends() {
             }
         }
     }
+
     assert!(acknowledged.lock().len() > 100);
 }

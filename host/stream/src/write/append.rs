@@ -27,28 +27,34 @@ pub(crate) const APPEND_LIMIT: u64 = 2 * MAX_BODY as u64;
 /// Approximate memory overhead of a record.
 const RECORD_OVERHEAD: usize = 256;
 
-/// The memory to reserve for an append.
-fn reservation_size(append: &Append) -> Result<usize, StreamError> {
-    let len = append.body.as_ref().map_or(0, |bytes| bytes.len());
-    if len as u64 > APPEND_LIMIT {
-        return Err(StreamError::TooLarge { limit: APPEND_LIMIT });
-    }
-    let names =
-        append.producer.as_ref().map_or(0, |p| p.id.len()) + append.seq.as_ref().map_or(0, String::len);
-    Ok(len + names + RECORD_OVERHEAD)
+/// An append with the options that the released [`Append`] has no fields for.
+pub(crate) struct AppendRequest {
+    pub append: Append,
+    pub enforcement: Enforcement,
+    /// Ignored unless the append closes the stream.
+    pub close_reason: Option<CloseReason>,
+}
+
+/// The memory that is reserved for one record.
+pub(crate) struct Reservation {
+    /// Held until the record is durable.
+    pub wal: Permit,
+    /// Held until the record is committed.
+    pub uncommitted: OwnedSemaphorePermit,
 }
 
 impl Inner {
+    /// Implements [`Streams::append_with`](crate::Streams::append_with).
     pub(crate) async fn append(
         self: &Arc<Self>,
         id: StreamId,
-        append: Append,
-        enforcement: Enforcement,
-        close_reason: Option<CloseReason>,
+        request: AppendRequest,
         placed: &(dyn Fn() + Sync),
     ) -> Result<Result<Appended, QuotaExceeded>, StreamError> {
+        let append = &request.append;
         let deadline = self.deadline();
         let mut reorder_deadline = None;
+
         // Uncommon branches are boxed, because every request allocates and moves this future.
         loop {
             self.check_session()?;
@@ -57,14 +63,16 @@ impl Inner {
                 None => boxed(|| self.open(id)).await?,
             };
             let stream = in_use.stream();
-            let size = reservation_size(&append)?;
-            let (permit, memory) = match self.try_reserve(size) {
-                Some(reserved) => reserved,
+
+            let size = reservation_size(append)?;
+            let reservation = match self.try_reserve(size) {
+                Some(reservation) => reservation,
                 None => {
                     self.restart_timer(stream);
                     boxed(|| self.reserve(size, deadline)).await?
                 }
             };
+
             // The stream may have expired while we waited for memory.
             if stream.expiry != Expiry::Never && self.is_expired(stream) {
                 continue;
@@ -72,32 +80,29 @@ impl Inner {
             let cluster_ms = self.latest_ms();
             // Recovery takes a record's age from its timestamp, so a wrong clock could drop it early.
             if cluster_ms.is_none() && self.log.view().retention(id).age.is_some() {
-                drop((permit, memory));
+                drop(reservation);
                 boxed(|| self.wait_cluster_ms(deadline)).await?;
                 continue;
             }
+
             let wall_ms = cluster_ms.unwrap_or_else(|| self.env.now_ms());
             let now = Now { wall_ms, monotonic: self.env.clock.monotonic() };
-            match stream.submit(
-                (&append, close_reason),
-                (permit, memory),
-                &self.wal,
-                (&self.ledger, enforcement),
-                now,
-                cluster_ms,
-            ) {
+            match stream.submit(&request, reservation, &self.wal, &self.ledger, now, cluster_ms) {
                 Ok(Submitted::Logged { ticket, start, end }) => {
                     placed();
                     fail_point!("stream.append.submitted");
+
                     let ticket = self.env.timeout_at(deadline, ticket).await;
                     self.restart_timer(stream);
                     self.ticket_result(ticket)?;
+
                     count(&self.counters.appends);
                     add(&self.counters.append_bytes, end.0 - start.0);
                     if stream.usage.has_live_reader() {
                         // The readers were woken first, but the scheduler runs the last woken task first.
                         tokio::task::yield_now().await;
                     }
+
                     let producer = append.producer.as_ref().map(|p| (p.epoch, p.seq));
                     return Ok(Ok(Appended { tail: end, eof: append.eof, duplicate: false, producer }));
                 }
@@ -119,7 +124,7 @@ impl Inner {
                 }
                 Err(rejection) => {
                     if may_be_early(&rejection)
-                        && self.wait_for_predecessors(stream, &append, &mut reorder_deadline).await
+                        && self.wait_for_predecessors(stream, append, &mut reorder_deadline).await
                     {
                         continue;
                     }
@@ -127,13 +132,6 @@ impl Inner {
                     return Err(boxed(|| self.confirm_rejection(stream, rejection, deadline)).await?);
                 }
             }
-        }
-    }
-
-    /// The time that an append spends waiting for this node does not count as silence.
-    fn restart_timer(&self, stream: &OpenStream) {
-        if let Some(timer) = &stream.timer {
-            timer.restart(self.env.clock.monotonic());
         }
     }
 
@@ -148,29 +146,11 @@ impl Inner {
             && (stream.expiry == Expiry::Never || !self.is_expired(stream))
     }
 
-    /// Waits for the predecessors of an out-of-order append. Returns true if it should be resubmitted.
-    async fn wait_for_predecessors(
-        &self,
-        stream: &OpenStream,
-        append: &Append,
-        reorder_deadline: &mut Option<Duration>,
-    ) -> bool {
-        let (Some(producer), now) = (&append.producer, self.env.clock.monotonic()) else { return false };
-        let end = *reorder_deadline.get_or_insert_with(|| {
-            count(&self.counters.early);
-            now + REORDER_TIMEOUT
-        });
-        let left = end.saturating_sub(now);
-        if !left.is_zero() {
-            Box::pin(stream.wait_for_producer(producer, &self.env, left)).await;
-        }
-        !left.is_zero()
-    }
-
     /// Reserves memory for a record, both in the WAL and until commit, if it is available now.
-    pub(crate) fn try_reserve(&self, size: usize) -> Option<(Permit, OwnedSemaphorePermit)> {
-        let memory = self.memory.try_acquire(self.uncommitted_permits(size), size)?;
-        Some((self.wal.try_reserve(size)?, memory))
+    pub(crate) fn try_reserve(&self, size: usize) -> Option<Reservation> {
+        let uncommitted = self.memory.try_acquire(self.uncommitted_permits(size), size)?;
+        let wal = self.wal.try_reserve(size)?;
+        Some(Reservation { wal, uncommitted })
     }
 
     /// A record larger than the whole budget is admitted alone.
@@ -179,20 +159,17 @@ impl Inner {
     }
 
     /// Like [`Inner::try_reserve`], but waits under backpressure.
-    async fn reserve(
-        &self,
-        size: usize,
-        deadline: Duration,
-    ) -> Result<(Permit, OwnedSemaphorePermit), StreamError> {
+    async fn reserve(&self, size: usize, deadline: Duration) -> Result<Reservation, StreamError> {
         let amount = self.uncommitted_permits(size);
         if self.memory.available_permits() < amount as usize {
             // Only a commit frees this memory.
             self.signal.request();
         }
+
         let both = async {
-            let memory = self.memory.acquire(amount, size).await.map_err(|_| StreamError::Fenced)?;
-            let permit = self.wal.reserve(size).await.map_err(|error| self.wal_error(error))?;
-            Ok((permit, memory))
+            let uncommitted = self.memory.acquire(amount, size).await.map_err(|_| StreamError::Fenced)?;
+            let wal = self.wal.reserve(size).await.map_err(|error| self.wal_error(error))?;
+            Ok(Reservation { wal, uncommitted })
         };
         match self.env.timeout_at(deadline, both).await {
             Some(result) => result,
@@ -203,6 +180,13 @@ impl Inner {
                     "too much uncommitted data: the shared store is slow, or the cluster has no quorum",
                 ))
             }
+        }
+    }
+
+    /// The time that an append spends waiting for this node does not count as silence.
+    fn restart_timer(&self, stream: &OpenStream) {
+        if let Some(timer) = &stream.timer {
+            timer.restart(self.env.clock.monotonic());
         }
     }
 
@@ -249,6 +233,29 @@ impl Inner {
         }
     }
 
+    /// Waits for the predecessors of an out-of-order append. Returns true if it should be resubmitted.
+    async fn wait_for_predecessors(
+        &self,
+        stream: &OpenStream,
+        append: &Append,
+        reorder_deadline: &mut Option<Duration>,
+    ) -> bool {
+        let Some(producer) = &append.producer else { return false };
+
+        let now = self.env.clock.monotonic();
+        let end = *reorder_deadline.get_or_insert_with(|| {
+            count(&self.counters.early);
+            now + REORDER_TIMEOUT
+        });
+
+        let left = end.saturating_sub(now);
+        if left.is_zero() {
+            return false;
+        }
+        Box::pin(stream.wait_for_producer(producer, &self.env, left)).await;
+        true
+    }
+
     /// Delays a state-dependent rejection until that state is durable and known to be current.
     pub(crate) async fn confirm_rejection(
         &self,
@@ -263,6 +270,7 @@ impl Inner {
                 | StreamError::InvalidBody(_)
                 | StreamError::TooLarge { .. }
         );
+
         if !by_request {
             let closed = matches!(rejection, StreamError::Closed { .. });
             self.wait_durable(stream, stream.assigned(), closed, deadline).await?;
@@ -270,4 +278,16 @@ impl Inner {
         }
         Ok(rejection)
     }
+}
+
+/// The memory to reserve for an append.
+fn reservation_size(append: &Append) -> Result<usize, StreamError> {
+    let len = append.body.as_ref().map_or(0, |bytes| bytes.len());
+    if len as u64 > APPEND_LIMIT {
+        return Err(StreamError::TooLarge { limit: APPEND_LIMIT });
+    }
+
+    let names =
+        append.producer.as_ref().map_or(0, |p| p.id.len()) + append.seq.as_ref().map_or(0, String::len);
+    Ok(len + names + RECORD_OVERHEAD)
 }

@@ -279,6 +279,7 @@ mod tests {
         let known = |writers: &Writers, number: u64| writers.producers.contains_key(&*number.to_string());
         let most = u64::try_from(MAX_PRODUCERS).unwrap();
         let silence = u64::try_from(PRODUCER_SILENCE.as_millis()).unwrap();
+
         let mut writers = Writers::default();
         // Producers append one millisecond apart. Admitting them all takes quadratic time, so the short
         // form starts with an almost full table.
@@ -293,13 +294,16 @@ mod tests {
         }
         assert!(!writers.has_room(silence - 1));
         assert!(writers.has_room(silence));
+
         // A known producer evicts no other.
         writers.apply(&meta(0, silence));
         assert_eq!(writers.producers.len(), MAX_PRODUCERS);
+
         // Two have been idle long enough.
         writers.apply(&meta(most, silence + 2));
         assert_eq!(writers.producers.len(), MAX_PRODUCERS - 1);
         assert!(known(&writers, 0) && !known(&writers, 2) && known(&writers, 3));
+
         // After an outage all are idle, and the most recently active ones are kept.
         writers.apply(&meta(most + 1, silence + 2));
         writers.apply(&meta(most + 2, 9 * silence));

@@ -50,11 +50,20 @@ struct Part {
     checkpoint: Option<NewLayer>,
 }
 
+/// How far an open stream is committed after a round.
+#[derive(Clone, Copy)]
+struct CoveredEnd {
+    epoch: StreamEpoch,
+    end: Position,
+    eof: bool,
+}
+
 impl Inner {
     /// Commits all dirty streams in as many rounds as needed. Returns false if there was nothing to do.
     pub(crate) async fn commit_all(self: &Arc<Self>) -> Result<bool, StreamError> {
         let _lock = self.commit_lock.lock().await;
         self.check_session()?;
+
         let trim = self.applied_trim();
         let mut dirty = VecDeque::from(self.registry.take_dirty());
         let result = loop {
@@ -69,6 +78,7 @@ impl Inner {
                 break result;
             }
         };
+
         if let Err(error) = &result
             && *error != StreamError::Fenced
         {
@@ -87,13 +97,20 @@ impl Inner {
         dirty: &mut VecDeque<Arc<OpenStream>>,
     ) -> Result<bool, StreamError> {
         let started = Now { wall_ms: self.commit_time_ms().await, monotonic: self.env.clock.monotonic() };
+
         let inner = self.clone();
         let mut queue = std::mem::take(dirty);
-        let build = move || (inner.build_objects(inner.collect(&mut queue), started), queue);
-        let ((objects, covered), rest) = self.env.blocking(build).await;
+        let build = move || {
+            let parts = inner.collect(&mut queue);
+            let (objects, covered) = inner.build_objects(parts, started);
+            (objects, covered, queue)
+        };
+        let (objects, covered, rest) = self.env.blocking(build).await;
         *dirty = rest;
+
         let _guard = self.guard_objects(objects.iter().map(|object| object.key));
         let result = self.store_and_commit(&objects, &covered).await;
+
         for CoveredStream { stream, .. } in covered.values() {
             if stream.has_uncommitted() {
                 self.registry.mark_dirty(stream);
@@ -108,6 +125,7 @@ impl Inner {
         // Small records are copied, so a round takes memory of its own.
         let limit = (self.settings.uncommitted_bytes as u64 / 8).clamp(MIN_ROUND_BYTES, OBJECT_BYTES);
         let target = if self.stores.main.kind() == Kind::File { limit.min(FILE_ROUND_BYTES) } else { limit };
+
         let mut parts = Vec::new();
         let mut runs = 0;
         let mut bytes = 0;
@@ -122,11 +140,13 @@ impl Inner {
                 self.registry.remove(&stream);
                 continue;
             }
+
             let by_time = view.retention(stream.id).age.is_some();
             // A stream may overshoot the target, because a remainder would hold back the trim point.
             let Some(part) = stream.uncommitted(self.settings.run_bytes, 2 * limit - bytes, by_time) else {
                 continue;
             };
+
             let layers = || if view.version() >= V18 { stream.take_layers() } else { Layers::default() };
             #[allow(unused_mut, reason = "only the fail point changes it")]
             let mut checkpoint = part.writers.as_ref().map(|writers| layers().next(writers));
@@ -136,30 +156,35 @@ impl Inner {
                     checkpoint = Some(Layers::default().next(&crate::checkpoint::Writers::default()));
                 }
             });
+
             bytes += checkpoint.as_ref().map_or(0, |it| it.bytes.len()) as u64;
             bytes += part.runs.iter().map(|run| run.end.0 - run.start.0).sum::<u64>();
             runs += part.runs.len();
             parts.push(Part { stream, runs: part.runs, checkpoint });
         }
+
         parts.sort_by_key(|part| part.stream.id);
         parts
     }
 
+    /// Packs the parts into data objects of about [`OBJECT_BYTES`].
     fn build_objects(&self, parts: Vec<Part>, started: Now) -> (Vec<Object>, Covered) {
         // The timestamp must not precede records that arrived after the round started.
         let now = self.env.clock.monotonic();
         let now_ms = started.wall_ms + now.saturating_sub(started.monotonic).as_millis() as u64;
         let stores_times = stores_times(&self.log.view());
+
         let mut objects = Vec::new();
         let mut covered = Covered::new();
         let mut writer = Writer::new(0);
         for Part { stream, runs, checkpoint } in parts {
             let last = runs.len() - 1;
-            let mut bytes = checkpoint.as_ref().map(|it| it.bytes.clone());
+            let mut checkpoint_bytes = checkpoint.as_ref().map(|it| it.bytes.clone());
             let UncommittedRun { end, eof, .. } = runs[last];
             covered.insert(stream.id, CoveredStream { stream: stream.clone(), end, eof, checkpoint });
+
             for (i, run) in runs.into_iter().enumerate() {
-                let checkpoint = bytes.take_if(|_| i == last);
+                let checkpoint = checkpoint_bytes.take_if(|_| i == last);
                 // A late commit, as after a quorum loss, must not make the records younger.
                 let delay_ms = run.due.map_or(0, |due| now.saturating_sub(due).as_millis() as u64);
                 writer.set_written(seconds(now_ms.saturating_sub(delay_ms)));
@@ -167,18 +192,21 @@ impl Inner {
                 if stores_times {
                     writer.set_times(run.times);
                 }
+
                 if writer.len() >= OBJECT_BYTES {
                     let full = std::mem::replace(&mut writer, Writer::new(0));
                     objects.push(full.finish(&self.keys));
                 }
             }
         }
+
         if !writer.is_empty() {
             objects.push(writer.finish(&self.keys));
         }
         (objects, covered)
     }
 
+    /// Uploads the objects of a round and proposes its `Commit`. Returns false if there was nothing to do.
     async fn store_and_commit(
         self: &Arc<Self>,
         objects: &[Object],
@@ -187,6 +215,7 @@ impl Inner {
         let puts: Vec<_> = objects.iter().map(|object| self.put(object)).collect();
         try_join_all(puts).await?;
         fail_point!("commit.object_put");
+
         let trim = self.trim_point(covered);
         // An ending session unloads its streams, which makes their WAL records look obsolete. It is marked
         // ended first, so this check prevents proposing a trim point that is too high.
@@ -195,21 +224,12 @@ impl Inner {
         if runs.is_empty() && self.applied_trim().is_none_or(|applied| trim <= applied) {
             return Ok(false);
         }
-        let objects = objects.len() as u64;
-        let runs_len = runs.len() as u64;
+
+        let run_count = runs.len() as u64;
         let outcome = self.settle(commit_command(runs, trim, covered)).await?;
         fail_point!("commit.proposed");
-        match &outcome {
-            Outcome::Applied(Answer::Refused(refused)) if !refused.is_empty() => {
-                count(&self.counters.commits_refused);
-                tracing::warn!(?refused, "commit was partially rejected");
-            }
-            Outcome::Rejected(why) => tracing::warn!(%why, "a commit was rejected"),
-            _ => {}
-        }
-        count(&self.counters.commits);
-        add(&self.counters.commit_runs, runs_len);
-        add(&self.counters.commit_objects, objects);
+        self.report_commit(&outcome, run_count, objects.len() as u64);
+
         let stuck = covered.values().filter(|covered| !self.apply_commit(covered)).count();
         if stuck > 0 {
             return Err(StreamError::unavailable("the metadata log rejected a commit"));
@@ -239,47 +259,50 @@ impl Inner {
     /// The first WAL group with a record that is not committed, about to be committed, or obsolete.
     fn trim_point(&self, covered: &Covered) -> WalSeq {
         // The scan delays acknowledgements, so look up each stream once. A stale entry only stops it earlier.
-        let mut ends: HashMap<StreamId, Option<(StreamEpoch, Position, bool)>> = HashMap::new();
+        let mut ends: HashMap<StreamId, Option<CoveredEnd>> = HashMap::new();
         self.wal.trim_point(|extent| {
             let known = ends.entry(extent.stream).or_default();
             *known = known.or_else(|| self.covered_end(covered, extent.stream));
-            known.is_none_or(|(epoch, end, eof)| {
+            known.is_none_or(|CoveredEnd { epoch, end, eof }| {
                 epoch > extent.epoch || (epoch == extent.epoch && end >= extent.end && (eof || !extent.eof))
             })
         })
     }
 
-    /// The epoch, committed end and EOF flag of an open stream after this round.
-    fn covered_end(&self, covered: &Covered, id: StreamId) -> Option<(StreamEpoch, Position, bool)> {
+    /// Returns `None` if the stream is not open.
+    fn covered_end(&self, covered: &Covered, id: StreamId) -> Option<CoveredEnd> {
         let stream = self.registry.get(id)?;
         let published = stream.published();
         let about_to = covered.get(&id).filter(|it| Arc::ptr_eq(&it.stream, &stream));
         let (end, eof) = about_to.map_or((Position(0), false), |it| (it.end, it.eof));
-        Some((stream.epoch, end.max(published.committed), eof || published.committed_eof))
+        Some(CoveredEnd {
+            epoch: stream.epoch,
+            end: end.max(published.committed),
+            eof: eof || published.committed_eof,
+        })
     }
 
-    /// Forgets the WAL below the applied trim point and returns a future that deletes it.
-    pub(crate) fn trim_wal(&self) -> impl Future<Output = ()> + Send + use<> {
-        let delete = self.applied_trim().map(|trim| self.wal.delete_below(trim));
-        let log = self.log.clone();
-        let store = self.stores.main.clone();
-        async move {
-            if let Some(delete) = delete
-                && note_reached(&*log, &store).await
-            {
-                delete.await;
+    /// Counts a commit, and logs what was rejected.
+    fn report_commit(&self, outcome: &Outcome, runs: u64, objects: u64) {
+        match outcome {
+            Outcome::Applied(Answer::Refused(refused)) if !refused.is_empty() => {
+                count(&self.counters.commits_refused);
+                tracing::warn!(?refused, "commit was partially rejected");
             }
+            Outcome::Rejected(why) => tracing::warn!(%why, "a commit was rejected"),
+            _ => {}
         }
-    }
 
-    /// The session's trim point in the local view.
-    pub(crate) fn applied_trim(&self) -> Option<WalSeq> {
-        self.log.view().progress(self.session).map(|progress| progress.trim)
+        count(&self.counters.commits);
+        add(&self.counters.commit_runs, runs);
+        add(&self.counters.commit_objects, objects);
     }
 
     /// Updates a stream from the local view after a commit. Returns false if the view still lacks the runs.
-    fn apply_commit(&self, CoveredStream { stream, end, eof, checkpoint }: &CoveredStream) -> bool {
+    fn apply_commit(&self, covered: &CoveredStream) -> bool {
+        let CoveredStream { stream, end, eof, checkpoint } = covered;
         let view = self.log.view();
+
         match view.stream(stream.id) {
             Some(s)
                 if s.ownership == Ownership::Opened(self.session)
@@ -308,14 +331,36 @@ impl Inner {
             }
         }
     }
+
+    /// Forgets the WAL below the applied trim point and returns a future that deletes it.
+    pub(crate) fn trim_wal(&self) -> impl Future<Output = ()> + Send + use<> {
+        let delete = self.applied_trim().map(|trim| self.wal.delete_below(trim));
+        let log = self.log.clone();
+        let store = self.stores.main.clone();
+
+        async move {
+            if let Some(delete) = delete
+                && note_reached(&*log, &store).await
+            {
+                delete.await;
+            }
+        }
+    }
+
+    /// The session's trim point in the local view.
+    pub(crate) fn applied_trim(&self) -> Option<WalSeq> {
+        self.log.view().progress(self.session).map(|progress| progress.trim)
+    }
 }
 
 fn commit_command(runs: Vec<StreamRun>, trim: WalSeq, covered: &Covered) -> Command {
     let kept = covered.iter().filter_map(|(id, it)| Some((*id, it.checkpoint.as_ref()?.kept)));
     let kept: BTreeMap<StreamId, u8> = kept.filter(|(_, kept)| *kept > 0).collect();
+
     let closed = covered.iter().filter(|(_, covered)| covered.eof);
     let reasons: CloseReasons =
         closed.filter_map(|(id, covered)| Some((*id, covered.stream.close_reason()?))).collect();
+
     if kept.is_empty() && reasons.is_empty() {
         return Command::Commit { runs, trim };
     }

@@ -69,10 +69,12 @@ impl Tail {
         if !empty && append.content_type.is_none() {
             return Err(StreamError::ContentTypeMissing);
         }
+
         if self.eof {
             return self.when_closed(append, empty);
         }
-        if let (false, Some(given)) = (empty, &append.content_type)
+        if !empty
+            && let Some(given) = &append.content_type
             && !same_type(given, &self.content_type)
         {
             return Err(StreamError::ContentType { expected: self.content_type.clone() });
@@ -80,6 +82,7 @@ impl Tail {
         if let Some(at) = self.damaged {
             return Err(StreamError::Damaged { at });
         }
+
         if let Some(producer) = &append.producer
             && let Some(state) = self.check_producer(producer, now_ms)?
         {
@@ -98,10 +101,12 @@ impl Tail {
         if append.expected.is_some_and(|expected| expected != self.end) {
             return Err(StreamError::NotExpected { tail: self.end });
         }
+
         let bytes = append.body.clone()?;
         if bytes.len() as u64 > self.limit {
             return Err(StreamError::TooLarge { limit: self.limit });
         }
+
         let meta = RecordMeta::new(append.producer.as_ref(), append.seq.as_deref(), now_ms);
         Ok(Admission::Admit(Admitted { start: self.end, bytes, eof: append.eof, meta }))
     }
@@ -116,14 +121,16 @@ impl Tail {
 
     /// A closed stream rejects appends, but still recognizes producer duplicates and repeated closes.
     fn when_closed(&self, append: &Append, empty: bool) -> Result<Admission, StreamError> {
-        let taken = append.producer.as_ref().map(|producer| {
-            let known = self.writers.producers.get(&producer.id).map(|known| known.state);
-            known.filter(|state| state.epoch == producer.epoch && producer.seq <= state.seq)
-        });
-        let producer = match taken {
-            Some(Some(state)) => Some((state.epoch, state.seq)),
+        let closed = StreamError::Closed { tail: self.end };
+        let producer = match &append.producer {
+            Some(producer) => {
+                let known = self.writers.producers.get(&producer.id).map(|known| known.state);
+                let stored = known.filter(|state| state.epoch == producer.epoch && producer.seq <= state.seq);
+                let state = stored.ok_or(closed)?;
+                Some((state.epoch, state.seq))
+            }
             None if empty && append.eof => None,
-            _ => return Err(StreamError::Closed { tail: self.end }),
+            None => return Err(closed),
         };
         Ok(Admission::Duplicate(Appended { tail: self.end, eof: true, duplicate: true, producer }))
     }
@@ -142,12 +149,14 @@ impl Tail {
                 received => Err(StreamError::ProducerGap { expected: 0, received }),
             };
         };
+
         if producer.epoch < state.epoch {
             return Err(StreamError::ProducerFenced { epoch: state.epoch });
         }
         if producer.epoch > state.epoch {
             return if producer.seq == 0 { Ok(None) } else { Err(StreamError::ProducerStart) };
         }
+
         match state.seq.checked_add(1) {
             _ if producer.seq <= state.seq => Ok(Some(*state)),
             Some(expected) if producer.seq > expected => {

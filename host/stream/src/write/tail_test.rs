@@ -70,6 +70,7 @@ fn first_failing_check_decides() {
     let low = |a: Append| Append { seq: Some("a".into()), ..a };
     let expected = tail().content_type;
     let gap_error = StreamError::ProducerGap { expected: 0, received: 3 };
+
     let rows: Vec<(&str, &Tail, Append, StreamError)> = vec![
         ("empty, open", &with_seq, append(""), StreamError::EmptyBody),
         ("empty before closed", &closed, append(""), StreamError::EmptyBody),
@@ -95,9 +96,11 @@ fn first_failing_check_decides() {
         ),
         ("body", &with_seq, bad(), StreamError::InvalidBody(InvalidBody("bad".into()))),
     ];
+
     for (name, tail, append, error) in rows {
         assert_eq!(tail.admit(&append, 7), Err(error), "{name}");
     }
+
     let large = Append { body: Ok(Bytes::from(vec![0; 101])), ..append("") };
     assert_eq!(tail().admit(&large, 7), Err(StreamError::TooLarge { limit: 100 }));
 }

@@ -34,6 +34,7 @@ pub(super) fn builder(
         }
         builder = builder.with_config(key, value);
     }
+
     let is_set = |key| builder.get_config_value(&key).is_some();
     if is_set(Key::AccessKeyId) != is_set(Key::SecretAccessKey) {
         return Err("set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or neither".into());

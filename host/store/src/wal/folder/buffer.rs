@@ -22,6 +22,7 @@ impl WriteBuffer {
     pub(super) fn write(&mut self, file: &dyn DiskFile, mut offset: u64, parts: &[Bytes]) -> io::Result<()> {
         let start = self.0.as_ptr().addr().wrapping_neg() % ALIGN as usize;
         let buffer = &mut self.0[start..start + CAPACITY];
+
         let mut filled = 0;
         for part in parts {
             let mut rest = &part[..];
@@ -37,6 +38,7 @@ impl WriteBuffer {
                 rest = &rest[len..];
             }
         }
+
         let end = aligned(filled as u64) as usize;
         buffer[filled..end].fill(0);
         file.write_at(offset, &buffer[..end])

@@ -51,6 +51,7 @@ pub(crate) async fn peek(
     let failed = |reason| StoreError::Failed { what: format!("read the WAL of session {session}"), reason };
     let sealed = store.file_path(&layout::sealed_folder(session));
     let sealed = sealed.ok_or_else(|| failed("a file WAL requires a file:// store".into()))?;
+
     let env = store.env();
     let scan = async {
         let folder = env.blocking(opener(store, session)).await?;
@@ -58,6 +59,7 @@ pub(crate) async fn peek(
         let disk = env.disk.clone();
         io::Result::Ok(env.blocking(move || read_end(&*disk, &sealed)).await?.unwrap_or(end))
     };
+
     match scan.await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         result => result.map(Some).map_err(|error| failed(error.to_string())),

@@ -48,6 +48,7 @@ impl SegmentPool {
         let name = name(seq.0);
         // A file left by an earlier attempt holds nothing acknowledged.
         self.folder.remove(&name)?;
+
         let spare = self.state.lock().spares.pop_if(|_| len == SEGMENT);
         let file = match spare {
             Some(spare) => {
@@ -82,6 +83,7 @@ impl SegmentPool {
             // Less than a segment was written since the last trim, so the load has dropped.
             limit = self.state.lock().spares.len().saturating_sub(1).clamp(1, limit);
         }
+
         while let Some((first, len)) = self.oldest_before(below) {
             if len == SEGMENT && self.is_recyclable(first, limit) {
                 self.recycle(&name(first))?;
@@ -90,6 +92,7 @@ impl SegmentPool {
             }
             self.state.lock().used.pop_front_if(|oldest| oldest.0 == first);
         }
+
         while let Some(spare) = self.take_excess(limit) {
             self.folder.remove(&spare)?;
         }
@@ -207,6 +210,7 @@ mod tests {
             pool.trim(WalSeq(next)).unwrap();
             pool.folder.list().unwrap().len() - 1
         };
+
         assert_eq!(spares_after(2, 2 * SEGMENT), 0, "oversized segments are deleted");
         assert_eq!(spares_after(MAX_SPARES + 5, SEGMENT), MAX_SPARES);
         usage.created.store(0, Relaxed);

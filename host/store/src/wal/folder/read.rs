@@ -49,6 +49,7 @@ pub(crate) fn read<'a>(store: &'a Store, log: &SealedLog) -> BoxStream<'a, Group
             Some((reader.step().await?, Some(reader)))
         })
     });
+
     // Report missing groups up to the end marker as lost.
     let read = files.map(Some).chain(stream::iter([None])).scan(from.0, move |next, file| {
         let found = file.unwrap_or_else(|| lost(*next..end.0));
@@ -75,6 +76,7 @@ pub(super) async fn end(
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
     }
+
     // Planted bug: see tests/simulation/workloads/planted.rs. The checker must find the loss without this report.
     headwater_env::fail_point_blocking!("bug.ack_before_sync", {
         return Ok(reader.next);
@@ -119,6 +121,7 @@ impl<'a> SegmentReader<'a> {
         while files.get(1).is_some_and(|second| *second <= from) {
             files.pop_front();
         }
+
         // A writer makes its second spare after its first group, and never removes its last segment.
         let is_later_spare = |name: &String| name.strip_prefix(SPARE).is_some_and(|number| number != "1");
         let durable = from.max(names.iter().any(is_later_spare).into());
@@ -137,6 +140,7 @@ impl<'a> SegmentReader<'a> {
             let error = Damage { reason: format!("{}: {error}", name(first)), ..error.into() };
             return Some(vec![(WalSeq(self.next), Err(error))]);
         }
+
         let (mut groups, mut end, end_offset) = groups(self.session, self.nonce, first, &file, &unreadable);
         let is_end_unreadable = self.files.is_empty() && unreadable.contains(&end_offset);
         // A segment has its full size before its first group.
@@ -151,6 +155,7 @@ impl<'a> SegmentReader<'a> {
         if groups.is_empty() {
             return Some(Vec::new());
         }
+
         // A segment is started only after the preceding group was written.
         let mut found = lost(self.next..first);
         found.extend(groups.into_iter().filter(|(seq, _)| seq.0 >= self.from));
@@ -192,6 +197,7 @@ fn read_by_block(folder: &dyn Folder, name: &str) -> io::Result<(Bytes, Vec<usiz
         Err(error) if is_unreadable(&error) => return Ok((vec![0; ALIGN as usize].into(), vec![0])),
         file => file?,
     };
+
     let mut bytes = vec![0; usize::try_from(file.len()?).map_err(io::Error::other)?];
     let mut at = 0;
     for block in bytes.chunks_mut(ALIGN as usize) {
@@ -231,6 +237,7 @@ async fn retry<T: Send + 'static>(
             Err(error) if error.kind() != io::ErrorKind::NotFound => error,
             done => return done,
         };
+
         unreadable += u32::from(is_unreadable(&error));
         if is_unreadable(&error) && unreadable >= MAX_ATTEMPTS && store.probe().await.is_ok() {
             return Err(error);

@@ -30,6 +30,7 @@ pub(crate) async fn seal(
     };
     let open = path(layout::log_folder(session))?;
     let sealed = path(layout::sealed_folder(session))?;
+
     let disk = store.env().disk.clone();
     let ending = disk.clone();
     let folder = sealed.clone();
@@ -46,6 +47,7 @@ pub(crate) async fn seal(
             }
             Renamed::Open(left) => left,
         };
+
         let end = read::end(store, left.into(), session, nonce, from.0).await?;
         let written = store.env().spawn_blocking(move || write_end(&*ending, &folder, end, by)).await;
         written.map_err(io::Error::other).flatten()
@@ -66,12 +68,14 @@ fn rename(disk: &dyn Disk, session: Session, open: &Path, sealed: &Path) -> io::
     fail_point_blocking!("bug.skip_seal", {
         return disk.open_folder(open).map(Renamed::Open);
     });
+
     fail_point_blocking!("store.seal.before_rename");
     match disk.rename_new(open, sealed) {
         Ok(()) => tracing::info!(%session, folder = %sealed.display(), "sealed the WAL"),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),
     }
+
     let folder = disk.open_folder(sealed).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => {
             let open = open.display();
@@ -84,9 +88,11 @@ fn rename(disk: &dyn Disk, session: Session, open: &Path, sealed: &Path) -> io::
         _ => error,
     })?;
     fail_point_blocking!("store.seal.after_rename");
+
     if let Some(end) = read_end(disk, sealed)? {
         return Ok(Renamed::Ended(end, folder));
     }
+
     // Replay also sees the owner's unsynced writes, so they must be durable before the end marker covers
     // them.
     for file in folder.list()?.iter().filter(|name| parse_name(name).is_some()) {
@@ -119,6 +125,7 @@ pub(super) fn read_end(disk: &dyn Disk, sealed: &Path) -> io::Result<Option<u64>
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     };
+
     let text = String::from_utf8_lossy(&text);
     let first = text.lines().next().unwrap_or_default();
     if let Some(Ok(found)) = first.strip_prefix("version ").map(str::parse) {
@@ -143,6 +150,7 @@ pub(crate) async fn delete(store: &Store, session: Session) -> bool {
         }
         folder.list()?.iter().filter(|name| *name != END).try_for_each(|name| folder.remove(name))
     };
+
     let deleted = store.env().spawn_blocking(work).await.map_err(io::Error::other).flatten();
     if let Err(error) = &deleted {
         tracing::warn!(%error, %session, "failed to delete a recovered WAL; will retry");

@@ -41,12 +41,15 @@ pub(super) fn groups(
             };
             found.push((WalSeq(lost), Err(damage)));
         }
+
         next = seq;
         let Some(group) = group_at(file, begin) else { break };
         found.push((WalSeq(seq), format::decode(session, WalSeq(seq), &group)));
-        (last, at) = (begin, begin + aligned(group.len() as u64) as usize);
+        last = begin;
+        at = begin + aligned(group.len() as u64) as usize;
         next = seq + 1;
     }
+
     // A last group with only a valid header is a torn write.
     let cut = found.last().is_some_and(|(seq, read)| read.is_err() && seq.0 + 1 == next);
     if cut && !unreadable.iter().any(|block| (last..=at).contains(block)) {
@@ -121,6 +124,7 @@ mod tests {
             lens.iter().enumerate().map(|(n, len)| group(first + n as u64, *len)).collect();
         let len = groups.iter().map(Vec::len).sum::<usize>().max(before.len()) + ALIGN as usize;
         before.resize(len, 0);
+
         let mut after = before.clone();
         let mut at = 0;
         let mut ends = Vec::new();

@@ -79,6 +79,7 @@ impl FolderLog {
         let stats = self.store.stats();
         let bytes = parts.iter().map(Bytes::len).sum();
         let started = self.store.now();
+
         let mut backoff = None;
         loop {
             let shared = self.shared.clone();
@@ -185,6 +186,7 @@ impl Shared {
         let size = aligned(parts.iter().map(|part| part.len() as u64).sum());
         let state = &mut *self.state.lock();
         self.last.store(seq.0, Ordering::Relaxed);
+
         let fits =
             state.current.as_ref().is_some_and(|file| file.offset + size <= file.len && seq.0 < file.until);
         if !fits {
@@ -193,6 +195,7 @@ impl Shared {
             file.bypass_cache();
             state.current = Some(ActiveSegment { file, len, offset: 0, until: u64::MAX });
         }
+
         if let Some(current) = &mut state.current {
             state.buffer.write(&*current.file, current.offset, parts).map_err(failure)?;
             // Planted bug: see tests/simulation/workloads/planted.rs.

@@ -82,6 +82,7 @@ impl<'a> Batch<'a> {
         let view = &*self.inner.log.view();
         let streams = self.open_streams(view);
         let now_ms = inner.recovery_time_ms(view, &streams).await?;
+
         let mut reads = Vec::new();
         for stream in streams {
             let mut tail = found.remove(&stream.id).unwrap_or_default();
@@ -93,6 +94,7 @@ impl<'a> Batch<'a> {
                 (stream, tail, checkpoint)
             });
         }
+
         let mut reads = stream::iter(reads).buffered(CONCURRENT_READS);
         let mut released = Vec::new();
         let mut deferred = None;
@@ -111,8 +113,10 @@ impl<'a> Batch<'a> {
                 }
             }
         }
+
         self.start_upload().await?;
         self.wait_for_uploads(0).await?;
+
         let mut streams = Vec::new();
         for (stream, eof, damaged) in released {
             let empty =
@@ -219,6 +223,7 @@ impl Inner {
         if found.metas.iter().all(|meta| meta.producer.is_none() && meta.seq.is_none()) {
             return Ok(None);
         }
+
         let mut writers = match self.read_checkpoints(stream.id, view.checkpoints(stream)).await {
             Ok(stored) => match Writers::decode_layers(&stored) {
                 Ok(writers) => writers,
@@ -240,6 +245,7 @@ impl Inner {
                 Writers::default()
             }
         };
+
         found.metas.iter().for_each(|meta| writers.apply(meta));
         Ok(Some(writers.encode().into()))
     }

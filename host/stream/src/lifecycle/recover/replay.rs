@@ -120,11 +120,13 @@ impl<'a> Replay<'a> {
             self.unknown += u64::from(!self.view.ever_opened(record.stream, record.epoch));
             return Ok(());
         };
+
         let committed = record.end() < found.next
             || (record.end() == found.next && (!record.bytes.is_empty() || found.eof || found.was_eof));
         if found.damaged || committed {
             return Ok(());
         }
+
         match RecordMeta::decode_with_reason(&record.meta) {
             Err(why @ DecodeError::Version(_)) => {
                 return Err(RecoverError::OtherBuild { stream: record.stream, why });
