@@ -11,23 +11,14 @@ macro_rules! note {
 
 mod address;
 mod any_api;
-mod backup;
 mod bench;
 pub mod client;
 mod cluster;
 mod compat;
-mod completions;
-mod config_file;
 mod confirm;
 mod copy;
 mod credentials;
-mod defaults;
-mod demo;
 mod dev;
-mod dev_control;
-mod dev_tls;
-mod doctor;
-mod erasure;
 mod help;
 mod local_cluster;
 pub mod logging;
@@ -38,25 +29,20 @@ mod nesting;
 mod output;
 mod paths;
 mod policy;
-mod purge;
-mod quota;
-#[cfg(test)]
-mod reference;
+mod recovery;
 mod rehearsal;
 mod remedy;
-mod restore;
 mod secrets;
 mod serve;
-mod serve_arguments;
 mod shutdown;
-mod store;
 mod stream;
+mod tenants;
 mod token;
-mod upgrade;
-mod usage;
-mod verify;
-mod version;
 
+use self::cluster::{doctor, upgrade};
+use self::help::{completions, version};
+use self::recovery::{backup, restore, verify};
+use self::tenants::{defaults, erasure, purge, quota, usage};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use futures_util::FutureExt;
 use headwater_env::Env;
@@ -141,7 +127,7 @@ pub fn main() -> ExitCode {
     }
 
     let mut arguments = std::env::args_os().collect();
-    let definition = match serve_arguments::complete(&Env::real(), Cli::command(), &mut arguments) {
+    let definition = match serve::arguments::complete(&Env::real(), Cli::command(), &mut arguments) {
         Ok(definition) => definition,
         Err(e) => {
             report(&e);

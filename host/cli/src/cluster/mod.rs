@@ -3,6 +3,7 @@
 mod args;
 mod balance;
 mod change;
+pub mod doctor;
 mod explain;
 mod nodes;
 mod rebalance;
@@ -11,6 +12,7 @@ mod status;
 mod streams;
 mod summary;
 mod top;
+pub mod upgrade;
 mod wait;
 
 pub use args::ClusterCommand;

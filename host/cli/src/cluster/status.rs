@@ -1,7 +1,7 @@
 //! `headwater cluster`, `headwater nodes` and `headwater subscriptions`.
 
+use super::doctor;
 use crate::client::{AdminClient, decode};
-use crate::doctor;
 use crate::output::format::{byte_size, cell, sanitize, short_digest};
 use crate::output::{out, print_json, print_table};
 use headwater_node_api::cluster::{Cluster, Consistency, StreamCounts, WalStoreUse};

@@ -6,7 +6,7 @@ mod free_ports;
 
 use self::free_ports::FreePorts;
 use crate::client::{AdminArgs, AdminClient};
-use crate::dev_tls::DevCertificates;
+use crate::dev::tls::DevCertificates;
 use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
 use headwater_client::internal::Roots;

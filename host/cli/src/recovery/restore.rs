@@ -1,10 +1,10 @@
 //! `headwater restore`: rebuilds a cluster from its store or from a backup.
 
+use super::store::{open_source, persistent_url};
 use crate::confirm::confirm;
 use crate::nesting::data_directory_warning;
 use crate::output::format::sanitize;
 use crate::output::{out, print_json};
-use crate::store::{open_source, persistent_url};
 use clap::Args;
 use headwater_env::Env;
 use headwater_metadata::NodeId;

@@ -1,5 +1,10 @@
 //! What clap cannot do alone: groups of commands, the summary that `serve -h` prints, and suggestions by meaning.
 
+pub mod completions;
+#[cfg(test)]
+mod reference;
+pub mod version;
+
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command};
 use std::ffi::OsString;
@@ -196,7 +201,7 @@ mod tests {
         for line in examples.lines().filter(|line| line.starts_with("  headwater ")) {
             let mut arguments: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
             let env = headwater_env::Env::real();
-            let cli = crate::serve_arguments::complete(&env, crate::Cli::command(), &mut arguments).unwrap();
+            let cli = crate::serve::arguments::complete(&env, crate::Cli::command(), &mut arguments).unwrap();
             if let Err(error) = crate::parse(cli, arguments) {
                 panic!("{line}: {error}");
             }

@@ -1,10 +1,11 @@
 //! `headwater backup`.
 
+use super::store;
 use crate::client::{AdminClient, AdminFlags, decode};
+use crate::nesting;
 use crate::output::format::{byte_size, plural, sanitize};
 use crate::output::{out, print_json};
 use crate::shutdown::stop_signal;
-use crate::{nesting, store};
 use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
 use clap::Args;

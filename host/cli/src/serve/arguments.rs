@@ -1,6 +1,6 @@
 //! Completes the command line of `serve` before it is parsed: from `--config`, and then with the defaults of `--single`.
 
-use crate::config_file;
+use super::config_file;
 use anyhow::Result;
 use clap::{ArgMatches, Command};
 use headwater_env::Env;

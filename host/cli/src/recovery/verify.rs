@@ -1,8 +1,8 @@
 //! `headwater verify`.
 
+use super::store;
 use crate::output::format::{byte_size, plural, sanitize};
 use crate::output::{out, print_json};
-use crate::store;
 use anyhow::{Result, ensure};
 use clap::Args;
 use headwater_env::Env;

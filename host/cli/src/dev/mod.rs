@@ -1,10 +1,13 @@
 //! `headwater dev`: runs a local development cluster.
 
+mod control;
+mod demo;
 mod temporary;
+pub mod tls;
 
+use self::control::{Control, NodeCommand};
+use self::demo::Demo;
 use self::temporary::TemporaryDir;
-use crate::demo::Demo;
-use crate::dev_control::{self, Control, NodeCommand};
 use crate::local_cluster::LocalCluster;
 use crate::output::out;
 use crate::shutdown::{stdin_closed, stop_signal};
@@ -78,7 +81,7 @@ pub struct DevArgs {
 /// Runs the cluster until Ctrl-C, or until every node has exited.
 pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
     if let Some(command) = args.command {
-        return dev_control::request(&args.dir, command).await;
+        return control::request(&args.dir, command).await;
     }
 
     headwater_env::stderr::start_queue();

@@ -1,5 +1,8 @@
 //! `headwater serve`: runs a node.
 
+pub mod arguments;
+mod config_file;
+
 use crate::logging;
 use crate::output::out;
 use crate::shutdown::{handle_signals, stdin_closed};

@@ -1,0 +1,7 @@
+//! Commands that limit, measure and erase the data of tenants.
+
+pub mod defaults;
+pub mod erasure;
+pub mod purge;
+pub mod quota;
+pub mod usage;
