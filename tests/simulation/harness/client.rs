@@ -1,10 +1,12 @@
 //! HTTP clients on the simulated network.
 
-use super::{ADMIN_PORT, CLIENT_PORT, Cluster};
+use super::{ADMIN_PORT, CLIENT_PORT, Cluster, sleep_ms};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use headwater_env::Connection;
 use headwater_env::sim::World;
-use headwater_harness::Client;
+use headwater_harness::raw::Raw;
+use headwater_harness::{Client, eventually};
 use http::header::HOST;
 use http::{HeaderMap, Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full};
@@ -19,12 +21,39 @@ const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Sender = SendRequest<Full<Bytes>>;
 
+/// A connection on the simulated network.
+pub type Socket = Raw<Box<dyn Connection>>;
+
 pub fn client_url(node: u64) -> String {
     format!("http://n{node}:{CLIENT_PORT}")
 }
 
 pub fn admin_url(node: u64) -> String {
     format!("http://n{node}:{ADMIN_PORT}")
+}
+
+pub fn url(node: u64, path: &str) -> String {
+    format!("{}{path}", client_url(node))
+}
+
+/// Sends a request until it gets a response other than 503, as a client does during a failover.
+pub async fn retry(request: headwater_harness::http::Request<'_>) -> Result<headwater_harness::Response> {
+    eventually("a response other than 503", || async {
+        let response = request.clone().follow().await.and_then(|response| {
+            ensure!(response.status != 503, "{}", response.describe());
+            Ok(response)
+        });
+        if response.is_err() {
+            sleep_ms(100).await;
+        }
+        response
+    })
+    .await
+}
+
+/// Whether the response is a 503 with `Retry-After`.
+pub fn is_retryable(response: &headwater_harness::Response) -> bool {
+    response.status == 503 && response.header("retry-after").is_some()
 }
 
 /// The `Host` header. The admin API rejects other names to prevent DNS rebinding.
@@ -100,6 +129,10 @@ impl Cluster {
         })
     }
 
+    pub async fn socket(&self, node: u64, port: u16) -> Result<Socket> {
+        Ok(Raw::over(self.world.env("client").net.connect(&format!("n{node}:{port}")).await?))
+    }
+
     /// Sends a request to a node without following redirects.
     pub async fn request(&self, node: u64, method: Method, path: &str, body: &str) -> Response {
         self.send(&format!("n{node}:{CLIENT_PORT}"), method, path, &[], body).await
@@ -113,13 +146,6 @@ impl Cluster {
     /// Like [`Cluster::admin`], with a header and no body.
     pub async fn admin_with(&self, node: u64, header: (&str, &str), method: Method, path: &str) -> Response {
         self.send(&format!("n{node}:{ADMIN_PORT}"), method, path, &[header], "").await
-    }
-
-    /// Starts a transfer.
-    pub async fn transfer(&self, stream: &str, to: u64) {
-        let request = format!(r#"{{"stream":"{stream}","to":{to}}}"#);
-        let response = self.admin(1, Method::POST, "/admin/transfer", &request).await;
-        assert_eq!(response.status, StatusCode::ACCEPTED, "{response:?}");
     }
 
     /// Sends a request to a node and follows redirects.
@@ -157,7 +183,13 @@ impl Cluster {
     }
 
     /// Like `retry`, and also returns whether it had to retry.
-    async fn send_with_retries(&self, node: u64, method: Method, path: &str, body: &str) -> (Response, bool) {
+    pub(super) async fn send_with_retries(
+        &self,
+        node: u64,
+        method: Method,
+        path: &str,
+        body: &str,
+    ) -> (Response, bool) {
         for tries in 0..100 {
             let response = self.follow(node, method.clone(), path, body).await;
             if response.status != StatusCode::SERVICE_UNAVAILABLE {
@@ -198,43 +230,5 @@ impl Cluster {
         let (head, body) = sender.send_request(request).await.ok()?.into_parts();
         let body = body.collect().await.ok()?.to_bytes();
         Some(Response { status: head.status, headers: head.headers, body })
-    }
-
-    /// Creates a stream.
-    pub async fn create(&self, node: u64, path: &str) {
-        let (response, retried) = self.send_with_retries(node, Method::PUT, path, "").await;
-        // An attempt that returned 503 may have created it.
-        let created =
-            response.status == StatusCode::CREATED || (retried && response.status == StatusCode::OK);
-        assert!(created, "{response:?}");
-    }
-
-    /// Appends and asserts success.
-    pub async fn append(&self, node: u64, path: &str, body: &str) {
-        let response = self.retry(node, Method::POST, path, body).await;
-        assert_eq!(response.status, StatusCode::NO_CONTENT, "{response:?}");
-    }
-
-    /// Reads a stream through a node until it is up to date.
-    pub async fn read(&self, node: u64, path: &str) -> String {
-        let (mut text, mut from) = (String::new(), "-1".to_owned());
-        loop {
-            let response = self.retry(node, Method::GET, &format!("{path}?offset={from}"), "").await;
-            assert_eq!(response.status, StatusCode::OK, "{response:?}");
-            text.push_str(std::str::from_utf8(&response.body).unwrap());
-            if response.headers.contains_key("stream-up-to-date") {
-                return text;
-            }
-            from = response.headers["stream-next-offset"].to_str().unwrap().to_owned();
-        }
-    }
-}
-
-impl Cluster {
-    /// Has the new streams below `prefix` opened by their creates.
-    pub async fn open_on_create(&self, prefix: &str) {
-        let defaults = serde_json::json!({ "prefix": prefix, "open_on_create": true }).to_string();
-        assert_eq!(self.admin(1, Method::POST, "/admin/defaults", &defaults).await.status, 200);
-        self.assert_converged().await;
     }
 }

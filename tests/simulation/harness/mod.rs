@@ -1,5 +1,6 @@
 //! A simulated cluster: starts, pauses, kills and restarts complete nodes.
 
+mod admin;
 mod client;
 mod container;
 pub mod cost;
@@ -8,27 +9,33 @@ mod drift;
 mod executor;
 mod fleet;
 mod node_fault;
+mod nodes;
 mod reader;
 mod remote_store;
 mod restore;
 mod store_copy;
+mod streams;
 mod supervisor;
 mod system_clock;
+mod time;
 mod volume;
 mod wal_store;
 mod webhooks;
 mod writer;
 
-pub use client::{Response, admin_url, client_url};
+pub use client::{Response, Socket, admin_url, client_url, is_retryable, retry, url};
 pub use container::Container;
 pub use dns::Answer;
 pub use executor::{run, run_isolated};
 pub use node_fault::{FORWARD, NodeFault};
+pub use nodes::{NODES, next};
 pub use reader::{Ending, Reader};
 pub use remote_store::StoreLink;
 pub use restore::CrashPoint;
 pub use store_copy::StoreLocation;
+pub use streams::BINARY;
 pub use supervisor::{ContainerFault, START_STEPS, Supervisor};
+pub use time::{seconds, sleep_ms, until};
 pub use volume::Damage;
 pub use wal_store::WalStore;
 pub use webhooks::WEBHOOK_ADDRESS;
@@ -174,22 +181,6 @@ impl Cluster {
         }
     }
 
-    /// A cluster of three serving voters.
-    pub async fn three(seed: u64) -> Cluster {
-        let mut cluster = Cluster::new(seed);
-        cluster.bootstrap(3).await;
-        cluster
-    }
-
-    /// Starts nodes 1 to `count` and waits until the voters have been promoted.
-    pub async fn bootstrap(&mut self, count: u64) {
-        for node in 1..=count {
-            self.start(node).await;
-        }
-        let voters = self.config(1).voters.min(self.running.len());
-        until(|| self.parts(1).metadata.status().voters.len() == voters).await;
-    }
-
     /// Sets the changes that [`Cluster::config`] makes to the default configuration.
     pub fn configure(&mut self, change: impl Fn(&mut ServeConfig) + 'static) {
         self.configure = Box::new(change);
@@ -308,24 +299,6 @@ impl Cluster {
     pub async fn start(&mut self, node: u64) {
         self.try_start(self.config(node)).await.unwrap();
         self.wait_until_serving(node).await;
-    }
-
-    /// Waits until the node serves.
-    pub async fn wait_until_serving(&self, node: u64) {
-        let phase = &self.parts(node).phase;
-        until(|| matches!(*phase.borrow(), Phase::Serving(_))).await;
-    }
-
-    /// Waits until the node's `/ready` returns 200.
-    pub async fn ready(&self, node: u64) {
-        self.wait_until_serving(node).await;
-        for _ in 0..3_000 {
-            if self.admin(node, http::Method::GET, "/ready", "").await.status.is_success() {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        panic!("timed out waiting for node {node} to be ready");
     }
 
     /// The nodes whose process has not exited.
@@ -471,20 +444,4 @@ impl Cluster {
 
 fn arm(process: &Process, name: &str, action: &str) {
     assert!(process.fail_points.enter(|| faults::set(name, action)), "invalid fail point action {action}");
-}
-
-/// `short` seconds, multiplied by `HEADWATER_TIMES` (by 10 in the long run).
-pub fn seconds(short: u64) -> Duration {
-    Duration::from_secs(short * headwater_harness::scale("HEADWATER_TIMES", 1, 10))
-}
-
-/// Waits up to one simulated minute for a condition.
-pub async fn until(mut holds: impl FnMut() -> bool) {
-    for _ in 0..6_000 {
-        if holds() {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    panic!("timed out waiting for a condition");
 }

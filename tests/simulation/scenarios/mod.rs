@@ -10,7 +10,6 @@ mod balance;
 mod capacity;
 mod endings;
 mod failover;
-mod helpers;
 mod lifecycle;
 mod membership;
 mod network;

@@ -1,8 +1,7 @@
 //! The app token, and the probes of a single node that may have been replaced.
 
 use super::{APP_TOKEN, ENTRY, OWNER};
-use crate::harness::{Cluster, Wal};
-use crate::scenarios::helpers::{NODES, sleep_ms};
+use crate::harness::{Cluster, NODES, Wal, sleep_ms};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Result, ensure};
 

@@ -1,8 +1,7 @@
 //! An entry of a batch has the effect and the result of its single request.
 
 use super::{ADMIN_TOKEN, ALL, ENTRY, OWNER};
-use crate::harness::Cluster;
-use crate::scenarios::helpers::{BINARY, NODES, sleep_ms, url};
+use crate::harness::{BINARY, Cluster, NODES, sleep_ms, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::chaos::Random;

@@ -1,8 +1,7 @@
 //! JWTs and signed URLs.
 
 use super::{ENTRY, OWNER};
-use crate::harness::{Cluster, machine};
-use crate::scenarios::helpers::{NODES, sleep_ms};
+use crate::harness::{Cluster, NODES, machine, sleep_ms};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};

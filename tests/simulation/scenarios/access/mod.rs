@@ -13,8 +13,7 @@ mod routes;
 mod standby;
 mod tenants;
 
-use super::helpers::{BINARY, NODES, url};
-use crate::harness::{Cluster, admin_url, machine, until};
+use crate::harness::{BINARY, Cluster, NODES, admin_url, machine, until, url};
 use anyhow::{Context, Result};
 use headwater_harness::Response;
 use headwater_harness::openapi::{Description, Seen};

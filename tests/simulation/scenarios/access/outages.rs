@@ -2,9 +2,8 @@
 
 use super::jwt::jwt;
 use super::{ALL, APP_TOKEN, ENTRY, OWNER};
-use crate::harness::{Cluster, Reader, Wal, machine};
+use crate::harness::{Cluster, NODES, Reader, Wal, machine, retry, sleep_ms};
 use crate::scenarios::endings::{CLOSE_AFTER, LIMIT, Wait, post, put, renewal};
-use crate::scenarios::helpers::{NODES, retry, sleep_ms};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result, ensure};
 use headwater_harness::Client;

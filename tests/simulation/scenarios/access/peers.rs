@@ -1,8 +1,7 @@
 //! What an owner checks of the appends that other nodes send.
 
 use super::{ADMIN_TOKEN, ENTRY, OWNER};
-use crate::harness::{Cluster, until};
-use crate::scenarios::helpers::{BINARY, sleep_ms};
+use crate::harness::{BINARY, Cluster, sleep_ms, until};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use headwater_harness::eventually;

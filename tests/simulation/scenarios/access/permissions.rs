@@ -1,8 +1,7 @@
 //! `append-only` and `trim`.
 
 use super::{ENTRY, OWNER};
-use crate::harness::Cluster;
-use crate::scenarios::helpers::{BINARY, url};
+use crate::harness::{BINARY, Cluster, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::Response;

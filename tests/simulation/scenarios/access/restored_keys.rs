@@ -1,8 +1,7 @@
 //! A key is used only once a restore would keep it.
 
 use super::{APP_TOKEN, OWNER};
-use crate::harness::{Cluster, Wal, machine};
-use crate::scenarios::helpers::{NODES, sleep_ms};
+use crate::harness::{Cluster, NODES, Wal, machine, sleep_ms};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Result, ensure};
 use headwater_env::sim::Offsets;

@@ -1,8 +1,7 @@
 //! When tokens begin and cease to work: on lagging and partitioned nodes, in live reads, and after a restore.
 
 use super::{ALL, ENTRY, OWNER};
-use crate::harness::{CLIENT_PORT, Cluster, machine, until};
-use crate::scenarios::helpers::{NODES, is_retryable, sleep_ms};
+use crate::harness::{CLIENT_PORT, Cluster, NODES, is_retryable, machine, sleep_ms, until};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use futures_util::future::try_join_all;

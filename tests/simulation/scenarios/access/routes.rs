@@ -1,8 +1,7 @@
 //! Every route of both listeners with every kind of bad credential, and the spellings of a path.
 
 use super::{ADMIN_TOKEN, ALL, ENTRY, OWNER, READ_TOKEN};
-use crate::harness::{Cluster, until};
-use crate::scenarios::helpers::{sleep_ms, url};
+use crate::harness::{Cluster, sleep_ms, until, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::Response;

@@ -1,7 +1,6 @@
 //! A standby that serves again accepts no credential that its successor has dropped.
 
-use crate::harness::{Cluster, Container, Wal, machine};
-use crate::scenarios::helpers::sleep_ms;
+use crate::harness::{Cluster, Container, Wal, machine, sleep_ms};
 use crate::scenarios::scenario_on;
 use anyhow::{Result, ensure};
 use headwater_node_server::secret::Variables;

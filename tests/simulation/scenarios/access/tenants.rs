@@ -1,7 +1,7 @@
 //! Listing, rate limits, public prefixes, caching, CORS and forwarding.
 
 use super::{ALL, ENTRY, OWNER};
-use crate::scenarios::helpers::{sleep_ms, url};
+use crate::harness::{sleep_ms, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, ensure};
 use serde_json::json;

@@ -1,8 +1,7 @@
 //! `headwater rebalance --auto`.
 
 use super::{GPU_RULE, activate, assigned, open_streams, reported, set_kind};
-use crate::harness::{Cluster, until};
-use crate::scenarios::helpers::{NODES, next, sleep_ms, url};
+use crate::harness::{Cluster, NODES, next, sleep_ms, until, url};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use futures_util::future::try_join_all;

@@ -1,8 +1,7 @@
 //! What apply reads from the disk does not grow with the number of idle streams.
 
 use super::activate;
-use crate::harness::{Cluster, Wal, until};
-use crate::scenarios::helpers::url;
+use crate::harness::{Cluster, Wal, until, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;

@@ -1,8 +1,7 @@
 //! Drains, shutdowns and transfers under a rule that permits only some nodes.
 
 use super::{GPU_RULE, activate, assigned, open_streams, reported, set_kind};
-use crate::harness::{Cluster, until};
-use crate::scenarios::helpers::{BINARY, NODES, sleep_ms, url};
+use crate::harness::{BINARY, Cluster, NODES, sleep_ms, until, url};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use headwater_harness::eventually;

@@ -1,8 +1,7 @@
 //! Groups and the cause of a first use.
 
 use super::activate;
-use crate::harness::{Cluster, until};
-use crate::scenarios::helpers::{NODES, url};
+use crate::harness::{Cluster, NODES, until, url};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use futures_util::future::try_join_all;

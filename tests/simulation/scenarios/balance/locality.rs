@@ -1,7 +1,6 @@
 //! How soon the `locality` policy moves streams. The planner's unit tests cover more rates and patterns.
 
-use crate::harness::{Cluster, client_url};
-use crate::scenarios::helpers::NODES;
+use crate::harness::{Cluster, NODES, client_url};
 use crate::scenarios::scenario;
 use anyhow::Result;
 use headwater_harness::locality::Locality;

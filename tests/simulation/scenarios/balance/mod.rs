@@ -8,8 +8,7 @@ mod locality;
 mod restarts;
 mod transfers;
 
-use super::helpers::url;
-use crate::harness::{Cluster, until};
+use crate::harness::{Cluster, until, url};
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
 use headwater_harness::eventually;

@@ -1,7 +1,6 @@
 //! Placement across restarts: restarting in place, and crashing during a rebalance.
 
-use crate::harness::Cluster;
-use crate::scenarios::helpers::{NODES, url};
+use crate::harness::{Cluster, NODES, url};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use headwater_harness::load::Shape;

@@ -1,7 +1,6 @@
 //! Transfers that are interrupted by a crash, a cancellation or a delete.
 
-use crate::harness::{Cluster, admin_url, until};
-use crate::scenarios::helpers::{BINARY, NODES, is_retryable, next, retry, sleep_ms, url};
+use crate::harness::{BINARY, Cluster, NODES, admin_url, is_retryable, next, retry, sleep_ms, until, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;

@@ -1,7 +1,6 @@
 //! One client cannot keep others out, and pays for the work that it causes.
 
-use crate::harness::{CLIENT_PORT, Cluster, Wal, admin_url, machine};
-use crate::scenarios::helpers::{BINARY, Socket, sleep_ms, url};
+use crate::harness::{BINARY, CLIENT_PORT, Cluster, Socket, Wal, admin_url, machine, sleep_ms, url};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;

@@ -1,7 +1,6 @@
 //! Backpressure and admission under the lowest `--memory-limit`.
 
-use crate::harness::{CLIENT_PORT, Cluster};
-use crate::scenarios::helpers::{sleep_ms, url};
+use crate::harness::{CLIENT_PORT, Cluster, sleep_ms, url};
 use crate::scenarios::operations::diagnosis::problems;
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};

@@ -1,8 +1,7 @@
 //! A full node refuses live readers first and keeps accepting writers.
 
 use super::memory::{set_resident, status};
-use crate::harness::{CLIENT_PORT, Cluster};
-use crate::scenarios::helpers::{Socket, sleep_ms, url};
+use crate::harness::{CLIENT_PORT, Cluster, Socket, sleep_ms, url};
 use crate::scenarios::operations::diagnosis::problems;
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};

@@ -1,7 +1,6 @@
 //! Clients that send too slowly, stop reading or vanish are disconnected without affecting others.
 
-use crate::harness::{ADMIN_PORT, CLIENT_PORT, Cluster, PEER_PORT};
-use crate::scenarios::helpers::{NODES, Socket, sleep_ms, url};
+use crate::harness::{ADMIN_PORT, CLIENT_PORT, Cluster, NODES, PEER_PORT, Socket, sleep_ms, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::future::try_join_all;

@@ -1,8 +1,7 @@
 //! Clients that do not read, under the lowest `--memory-limit`. `tests/overload` measures the memory itself.
 
 use super::memory::set_resident;
-use crate::harness::{CLIENT_PORT, Cluster};
-use crate::scenarios::helpers::{BINARY, Socket, sleep_ms, url};
+use crate::harness::{BINARY, CLIENT_PORT, Cluster, Socket, sleep_ms, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};

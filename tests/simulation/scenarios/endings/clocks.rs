@@ -1,8 +1,7 @@
 //! Wrong clocks close no stream early.
 
 use super::{CLOSE_AFTER, QUICK_RELEASE, Wait, create, open, put, renew};
-use crate::harness::{Cluster, Reader, machine};
-use crate::scenarios::helpers::{NODES, next, sleep_ms};
+use crate::harness::{Cluster, NODES, Reader, machine, next, sleep_ms};
 use crate::scenarios::scenario;
 use anyhow::Result;
 use futures_util::future::try_join_all;

@@ -2,8 +2,7 @@
 
 use super::{CLOSE_AFTER, append, head, open, put, renew};
 use crate::harness::cost::{self, Cost};
-use crate::harness::{Cluster, Wal};
-use crate::scenarios::helpers::sleep_ms;
+use crate::harness::{Cluster, Wal, sleep_ms};
 use crate::scenarios::scenario_on;
 use anyhow::{Result, ensure};
 use futures_util::future::try_join_all;

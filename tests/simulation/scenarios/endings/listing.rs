@@ -1,8 +1,7 @@
 //! The state of streams in `GET /__ds/streams`, and `order=desc`.
 
 use super::{REASON, close, close_in_every_way, open, put};
-use crate::harness::{Cluster, Wal};
-use crate::scenarios::helpers::{sleep_ms, url};
+use crate::harness::{Cluster, Wal, sleep_ms, url};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result, ensure};
 use headwater_store::testing::{Fault, Gate, Op};

@@ -12,8 +12,7 @@ mod uploads;
 
 pub use reasons::{close_in_every_way, expect_reasons};
 
-use super::helpers::url;
-use crate::harness::{Cluster, Reader, until};
+use crate::harness::{Cluster, Reader, until, url};
 use anyhow::{Result, ensure};
 use headwater_harness::http::Request;
 use headwater_harness::{Client, Response};

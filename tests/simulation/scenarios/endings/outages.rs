@@ -4,8 +4,7 @@ use super::{
     CLOSE_AFTER, LIMIT, QUICK_RELEASE, Wait, create, open, post, put, renew, wait_for_failover,
     wait_for_release,
 };
-use crate::harness::{Cluster, NodeFault, Reader, Wal};
-use crate::scenarios::helpers::{BINARY, NODES, next, retry, sleep_ms, url};
+use crate::harness::{BINARY, Cluster, NODES, NodeFault, Reader, Wal, next, retry, sleep_ms, url};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result};
 use futures_util::future::try_join_all;

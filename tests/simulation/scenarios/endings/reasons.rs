@@ -3,8 +3,7 @@
 use super::{
     CLOSE_AFTER, REASON, as_producer, close, expect_closed, head, post, put, renewal, wait_for_release,
 };
-use crate::harness::{CLIENT_PORT, Cluster, Reader};
-use crate::scenarios::helpers::{retry, sleep_ms, url};
+use crate::harness::{CLIENT_PORT, Cluster, Reader, retry, sleep_ms, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_env::Connection;

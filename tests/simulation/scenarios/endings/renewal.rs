@@ -4,8 +4,7 @@ use super::{
     REASON, Wait, append, close, create, expect_closed, expect_problem, open, post, put, renew, renewal,
     wait_for_failover,
 };
-use crate::harness::{Reader, Wal};
-use crate::scenarios::helpers::{NODES, next, retry, sleep_ms, url};
+use crate::harness::{NODES, Reader, Wal, next, retry, sleep_ms, url};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::ensure;
 use std::time::Duration;

@@ -4,8 +4,7 @@ use super::{
     CLOSE_AFTER, REASON, Wait, close, create, expect_closed, expect_open, expect_problem, head, open, post,
     put, renewal,
 };
-use crate::harness::Cluster;
-use crate::scenarios::helpers::{next, url};
+use crate::harness::{Cluster, next, url};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use headwater_harness::Response;

@@ -4,8 +4,7 @@ use super::{
     ABANDONED_TOTAL, CLOSE_AFTER, LIMIT, QUICK_RELEASE, Wait, append, close, create, expect_closed,
     expect_open, head, open, post, put, renew, renewal, wait_for_release,
 };
-use crate::harness::{Cluster, Reader, Wal};
-use crate::scenarios::helpers::{NODES, next, sleep_ms, url};
+use crate::harness::{Cluster, NODES, Reader, Wal, next, sleep_ms, url};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Result, ensure};
 use futures_util::future::try_join_all;

@@ -1,8 +1,7 @@
 //! An upload that outlasts its stream's close timer or TTL.
 
 use super::{TEXT, Wait, create, open, put};
-use crate::harness::{CLIENT_PORT, Cluster, Reader};
-use crate::scenarios::helpers::{Socket, next, sleep_ms};
+use crate::harness::{CLIENT_PORT, Cluster, Reader, Socket, next, sleep_ms};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use tokio::time::Instant;

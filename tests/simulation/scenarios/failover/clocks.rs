@@ -1,7 +1,6 @@
 //! Ownership is decided by the log and the store, never by comparing the clocks of two machines.
 
-use crate::harness::Cluster;
-use crate::scenarios::helpers::{NODES, url};
+use crate::harness::{Cluster, NODES, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_env::sim::Offsets;

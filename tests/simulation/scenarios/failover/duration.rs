@@ -1,7 +1,6 @@
 //! How long appends pause after a crash. Simulated time counts timeouts and round trips, but no CPU time.
 
-use crate::harness::{Cluster, Wal, Writer};
-use crate::scenarios::helpers::{next, sleep_ms};
+use crate::harness::{Cluster, Wal, Writer, next, sleep_ms};
 use crate::scenarios::scenario_on;
 use anyhow::ensure;
 use futures_util::future::join_all;

@@ -1,7 +1,6 @@
 //! Failover with default settings, and the faults that must not cause one.
 
-use crate::harness::{FORWARD, NodeFault, StoreLink, Wal, machine, until};
-use crate::scenarios::helpers::{NODES, next, sleep_ms};
+use crate::harness::{FORWARD, NODES, NodeFault, StoreLink, Wal, machine, next, sleep_ms, until};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::ensure;
 use futures_util::future::join_all;

@@ -1,7 +1,6 @@
 //! A node that works only in part loses its streams, and takes no other node with it.
 
-use crate::harness::{Cluster, FORWARD, NodeFault, Wal, machine, until};
-use crate::scenarios::helpers::{NODES, next, sleep_ms};
+use crate::harness::{Cluster, FORWARD, NODES, NodeFault, Wal, machine, next, sleep_ms, until};
 use crate::scenarios::scenario_on;
 use anyhow::{Result, ensure};
 use futures_util::future::join_all;

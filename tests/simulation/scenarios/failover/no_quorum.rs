@@ -1,6 +1,6 @@
 //! Without a quorum, open streams stay available and requests that need the metadata log get a 503.
 
-use crate::scenarios::helpers::{BINARY, next, retry, url};
+use crate::harness::{BINARY, next, retry, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::eventually;

@@ -1,7 +1,6 @@
 //! Producer state survives failovers and transfers, so a retried append is stored exactly once.
 
-use crate::harness::Cluster;
-use crate::scenarios::helpers::{BINARY, next, retry, sleep_ms, url};
+use crate::harness::{BINARY, Cluster, next, retry, sleep_ms, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::http::Request;

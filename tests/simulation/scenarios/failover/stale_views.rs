@@ -1,7 +1,6 @@
 //! A node that lags in applying the log may wait, redirect or return 503, but never serves stale state.
 
-use crate::harness::Cluster;
-use crate::scenarios::helpers::{BINARY, is_retryable, next, url};
+use crate::harness::{BINARY, Cluster, is_retryable, next, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::http::Request;

@@ -1,7 +1,6 @@
 //! When an owner crashes or hangs, other nodes take over without losing or duplicating an append.
 
-use crate::harness::{Cluster, until};
-use crate::scenarios::helpers::{BINARY, next, sleep_ms, url};
+use crate::harness::{BINARY, Cluster, next, sleep_ms, until, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use futures_util::TryStreamExt;

@@ -1,7 +1,6 @@
 //! Streams expire on all nodes and never early, even when clocks differ or owners crash.
 
-use crate::harness::{Cluster, until};
-use crate::scenarios::helpers::{BINARY, NODES, is_retryable, next, retry, sleep_ms, url};
+use crate::harness::{BINARY, Cluster, NODES, is_retryable, next, retry, sleep_ms, until, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::future::try_join_all;

@@ -1,8 +1,7 @@
 //! A request for a finished, released stream does not keep it open for the usual idle time.
 
-use crate::harness::{CLIENT_PORT, Cluster, Reader, until};
+use crate::harness::{CLIENT_PORT, Cluster, Reader, next, sleep_ms, until, url};
 use crate::scenarios::endings::{CLOSE_AFTER, as_producer, close, head, post, put, renewal};
-use crate::scenarios::helpers::{next, sleep_ms, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::sse::Events;

@@ -1,7 +1,6 @@
 //! What a new stream's first append waits for, and that a restore keeps it.
 
-use crate::harness::{Cluster, Wal};
-use crate::scenarios::helpers::{BINARY, NODES, next, retry, sleep_ms, url};
+use crate::harness::{BINARY, Cluster, NODES, Wal, next, retry, sleep_ms, url};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result, ensure};
 use headwater_metadata::StreamEpoch;

@@ -1,7 +1,6 @@
 //! Trimmed data is reported as gone by every node, across transfers and crashes. Forks keep their data.
 
-use crate::harness::{Cluster, machine};
-use crate::scenarios::helpers::{BINARY, NODES, next, retry, sleep_ms, url};
+use crate::harness::{BINARY, Cluster, NODES, machine, next, retry, sleep_ms, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::{Client, Response, eventually};

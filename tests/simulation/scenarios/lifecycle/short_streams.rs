@@ -1,8 +1,7 @@
 //! What a chat costs: a stream that is created, read live, written briefly and closed.
 
-use crate::harness::{Cluster, Wal, machine};
+use crate::harness::{BINARY, Cluster, NODES, Wal, machine, next, sleep_ms, url};
 use crate::scenarios::capacity::memory::set_resident;
-use crate::scenarios::helpers::{BINARY, NODES, next, sleep_ms, url};
 use crate::scenarios::operations::diagnosis::activate_probe;
 use crate::scenarios::scenario_on;
 use anyhow::{Result, ensure};

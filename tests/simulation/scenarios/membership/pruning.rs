@@ -1,7 +1,6 @@
 //! Pruning recovered sessions from the metadata.
 
-use crate::harness::{Cluster, until};
-use crate::scenarios::helpers::{BINARY, sleep_ms, url};
+use crate::harness::{BINARY, Cluster, sleep_ms, until, url};
 use crate::scenarios::scenario;
 use anyhow::ensure;
 use headwater_metadata::{NodeId, ObjectKey, Session};

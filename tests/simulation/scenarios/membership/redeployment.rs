@@ -1,7 +1,6 @@
 //! Redeployments that reuse node ids, or that leave few voters.
 
-use crate::harness::{Cluster, machine};
-use crate::scenarios::helpers::sleep_ms;
+use crate::harness::{Cluster, machine, sleep_ms};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use headwater_node::Exit;

@@ -1,7 +1,6 @@
 //! Removing and readmitting nodes.
 
-use crate::harness::{Cluster, Response, machine, until};
-use crate::scenarios::helpers::{NODES, next, sleep_ms};
+use crate::harness::{Cluster, NODES, Response, machine, next, sleep_ms, until};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use headwater_harness::load::Shape;

@@ -1,7 +1,6 @@
 //! Machines are replaced by new ones with new ids, and never return.
 
-use crate::harness::{Cluster, Wal, client_url, machine, until};
-use crate::scenarios::helpers::sleep_ms;
+use crate::harness::{Cluster, Wal, client_url, machine, sleep_ms, until};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Result, ensure};
 use headwater_env::sim::Offsets;

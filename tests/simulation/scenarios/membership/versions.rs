@@ -1,7 +1,6 @@
 //! Raising the cluster version under load and while the store fails.
 
-use crate::harness::{Cluster, run, until};
-use crate::scenarios::helpers::{NODES, next};
+use crate::harness::{Cluster, NODES, next, run, until};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use headwater_harness::load::{Load, Shape};

@@ -1,7 +1,6 @@
 //! Voters spread over zones, so that the failure of one keeps the quorum.
 
-use crate::harness::Wal;
-use crate::scenarios::helpers::sleep_ms;
+use crate::harness::{Wal, sleep_ms};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::ensure;
 use http::Method;

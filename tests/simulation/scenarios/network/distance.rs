@@ -1,8 +1,7 @@
 //! Voters that are far apart. A simulated link carries one chunk at a time, so a message on a busy connection
 //! takes up to twice the configured delay.
 
-use crate::harness::{Cluster, machine, until};
-use crate::scenarios::helpers::{NODES, next, sleep_ms};
+use crate::harness::{Cluster, NODES, machine, next, sleep_ms, until};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_metadata::NodeId;

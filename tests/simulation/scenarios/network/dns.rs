@@ -1,7 +1,6 @@
 //! Nodes that know each other by name, while DNS is late or down.
 
-use crate::harness::{Answer, Cluster, PEER_PORT, client_url, machine};
-use crate::scenarios::helpers::{NODES, sleep_ms};
+use crate::harness::{Answer, Cluster, NODES, PEER_PORT, client_url, machine, sleep_ms};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use http::Method;

@@ -1,7 +1,6 @@
 //! Operating conditions that real processes cannot reproduce reliably: slow disks and private networks.
 
-use crate::harness::Wal;
-use crate::scenarios::helpers::{NODES, url};
+use crate::harness::{NODES, Wal, url};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::ensure;
 use headwater_harness::load::Shape;

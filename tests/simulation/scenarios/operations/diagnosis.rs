@@ -1,7 +1,6 @@
 //! `/admin/problems` names a fault within ten seconds, and forgets it soon after it ends.
 
-use crate::harness::{Cluster, Wal, machine};
-use crate::scenarios::helpers::{NODES, next, sleep_ms, url};
+use crate::harness::{Cluster, NODES, Wal, machine, next, sleep_ms, url};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result, ensure};
 use headwater_env::sim::Offsets;

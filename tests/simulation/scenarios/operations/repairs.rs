@@ -1,8 +1,7 @@
 //! An operator's repairs do not wait for a dead node or a failed store.
 
 use super::diagnosis::activate_probe;
-use crate::harness::Cluster;
-use crate::scenarios::helpers::{next, sleep_ms};
+use crate::harness::{Cluster, next, sleep_ms};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_store::testing::{Fault, Op};

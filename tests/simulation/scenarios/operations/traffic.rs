@@ -1,7 +1,6 @@
 //! `/admin/top` attributes traffic to the nodes that clients use, and nodes remember their counters.
 
-use crate::harness::Cluster;
-use crate::scenarios::helpers::{next, sleep_ms, url};
+use crate::harness::{Cluster, next, sleep_ms, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;

@@ -1,8 +1,7 @@
 //! Automatic rollback of a policy on probation.
 
 use super::settings::{activate, get, place, with_probe};
-use crate::harness::{Cluster, machine, run, until};
-use crate::scenarios::helpers::{next, sleep_ms};
+use crate::harness::{Cluster, machine, next, run, sleep_ms, until};
 use crate::scenarios::operations::diagnosis::expect_named;
 use headwater_env::sim::Offsets;
 use http::Method;

@@ -1,8 +1,7 @@
 //! What a rehearsal counts, through the admin API.
 
 use super::settings::{activate, get, place, post, with_probe};
-use crate::harness::{Cluster, run};
-use crate::scenarios::helpers::sleep_ms;
+use crate::harness::{Cluster, run, sleep_ms, url};
 use headwater_guest_build::hostile::{self, Deed, Entry, When};
 use headwater_metadata::{Command, Needs, Outcome};
 use http::Method;
@@ -44,15 +43,7 @@ fn only_streams_that_get_worse_fail_a_rehearsal() {
 fn the_requests_of_all_nodes_are_rehearsed() {
     run(async {
         let cluster = with_probe(175).await;
-        let read = async || {
-            cluster
-                .client()
-                .get(crate::scenarios::helpers::url(3, "/a"))
-                .header("x-deny", "1")
-                .send()
-                .await
-                .unwrap()
-        };
+        let read = async || cluster.client().get(url(3, "/a")).header("x-deny", "1").send().await.unwrap();
         let finds = async |config: &str, expected: &str| {
             let found = rehearse(&cluster, json!({ "config": config })).await;
             assert!(found.starts_with(expected), "{config}: {found}");
@@ -79,15 +70,8 @@ fn the_requests_of_all_nodes_are_rehearsed() {
 fn requests_are_tried_without_a_header_that_was_not_recorded() {
     run(async {
         let cluster = with_probe(176).await;
-        let read = async |path: &str| {
-            cluster
-                .client()
-                .get(crate::scenarios::helpers::url(3, path))
-                .header("x-key", "1")
-                .send()
-                .await
-                .unwrap()
-        };
+        let read =
+            async |path: &str| cluster.client().get(url(3, path)).header("x-key", "1").send().await.unwrap();
         let finds = async |config: &str, expected: &str| {
             let found = rehearse(&cluster, json!({ "config": config })).await;
             assert!(found.starts_with(expected), "{config}: {found}");

@@ -1,7 +1,6 @@
 //! Catch-up response sizes, and offsets across an upgrade.
 
-use crate::harness::{CLIENT_PORT, Cluster};
-use crate::scenarios::helpers::{NODES, sleep_ms, url};
+use crate::harness::{CLIENT_PORT, Cluster, NODES, sleep_ms, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::raw::request;

@@ -1,7 +1,6 @@
 //! Negotiated compression of catch-up reads, on the owner and through a forwarding node.
 
-use crate::harness::CLIENT_PORT;
-use crate::scenarios::helpers::url;
+use crate::harness::{CLIENT_PORT, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, ensure};
 use headwater_node::config::Routing;

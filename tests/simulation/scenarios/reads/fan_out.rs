@@ -1,7 +1,6 @@
 //! Many SSE readers of one stream.
 
-use crate::harness::Cluster;
-use crate::scenarios::helpers::{sleep_ms, url};
+use crate::harness::{Cluster, sleep_ms, url};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use headwater_env::Connection;

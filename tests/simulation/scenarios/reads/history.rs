@@ -1,7 +1,6 @@
 //! Reads with `tail`, `since` and `before`, and pages of the admin API.
 
-use crate::harness::{CLIENT_PORT, Cluster};
-use crate::scenarios::helpers::{NODES, next, retry, sleep_ms, url};
+use crate::harness::{CLIENT_PORT, Cluster, NODES, next, retry, sleep_ms, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use base64::Engine;

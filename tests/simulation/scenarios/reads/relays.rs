@@ -1,8 +1,7 @@
 //! Live readers on nodes that do not own their stream.
 
 use super::fan_out::{Reader, expect_text, open_text_stream};
-use crate::harness::{CLIENT_PORT, Cluster, machine, until};
-use crate::scenarios::helpers::{NODES, sleep_ms, url};
+use crate::harness::{CLIENT_PORT, Cluster, NODES, machine, sleep_ms, until, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;

@@ -1,7 +1,6 @@
 //! Nothing that a client observes, and no deletion, runs ahead of the metadata archive.
 
-use crate::harness::{Cluster, Wal, admin_url, seconds, until};
-use crate::scenarios::helpers::{BINARY, NODES, next, retry, sleep_ms, url};
+use crate::harness::{BINARY, Cluster, NODES, Wal, admin_url, next, retry, seconds, sleep_ms, until, url};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;

@@ -1,7 +1,6 @@
 //! From cluster version 20, a WAL in the main store holds recent segments too.
 
-use crate::harness::{Cluster, Wal};
-use crate::scenarios::helpers::{BINARY, NODES, sleep_ms, url};
+use crate::harness::{BINARY, Cluster, NODES, Wal, sleep_ms, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;

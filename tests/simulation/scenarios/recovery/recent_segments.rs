@@ -1,7 +1,6 @@
 //! With a separate WAL store, responses wait for it instead of the archive, and a restore reads both.
 
-use crate::harness::{Cluster, Wal};
-use crate::scenarios::helpers::{BINARY, NODES, sleep_ms, url};
+use crate::harness::{BINARY, Cluster, NODES, Wal, sleep_ms, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Context, Result, ensure};
 use headwater_node_recovery::Loss;

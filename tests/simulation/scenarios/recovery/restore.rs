@@ -1,7 +1,8 @@
 //! What a restore brings back, and when it refuses to run. `workloads/disaster.rs` restores under load.
 
-use crate::harness::{Cluster, CrashPoint, WEBHOOK_ADDRESS, machine, until};
-use crate::scenarios::helpers::{BINARY, NODES, retry, sleep_ms, url};
+use crate::harness::{
+    BINARY, Cluster, CrashPoint, NODES, WEBHOOK_ADDRESS, machine, retry, sleep_ms, until, url,
+};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;

@@ -1,8 +1,7 @@
 //! What an append costs, from the socket to the acknowledgement. See `docs/design/requests.md`.
 
 use crate::harness::cost::{self, Cost};
-use crate::harness::{CLIENT_PORT, Cluster, Wal};
-use crate::scenarios::helpers::BINARY;
+use crate::harness::{BINARY, CLIENT_PORT, Cluster, Wal};
 use crate::scenarios::scenario_on;
 use anyhow::{Result, ensure};
 use headwater_harness::raw::request;

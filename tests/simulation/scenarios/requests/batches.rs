@@ -1,7 +1,6 @@
 //! `POST {root}/__ds/appends`. `access/batches.rs` compares it with single requests.
 
-use crate::harness::{CLIENT_PORT, Cluster, Wal};
-use crate::scenarios::helpers::{BINARY, Socket, sleep_ms, url};
+use crate::harness::{BINARY, CLIENT_PORT, Cluster, Socket, Wal, sleep_ms, url};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result, ensure};
 use headwater_client::{AppendOptions, Client, ErrorKind};

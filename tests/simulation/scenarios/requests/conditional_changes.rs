@@ -1,8 +1,7 @@
 //! `If-Match` on deletes, trims, renewals and creates. `if_match.rs` covers appends and closes.
 
-use crate::harness::{Cluster, Wal, until};
+use crate::harness::{Cluster, NODES, Wal, sleep_ms, until, url};
 use crate::scenarios::endings::{expect_problem, head, open, post, put, renewal};
-use crate::scenarios::helpers::{NODES, sleep_ms, url};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;

@@ -1,7 +1,6 @@
 //! Small appends that a node forwards in batches.
 
-use crate::harness::{Cluster, machine, until};
-use crate::scenarios::helpers::{BINARY, is_retryable, sleep_ms, url};
+use crate::harness::{BINARY, Cluster, is_retryable, machine, sleep_ms, until, url};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use futures_util::future::{join_all, try_join_all};

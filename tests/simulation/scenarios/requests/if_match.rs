@@ -1,7 +1,6 @@
 //! Appends with `If-Match`, through a node that forwards them.
 
-use crate::harness::Cluster;
-use crate::scenarios::helpers::{BINARY, NODES, url};
+use crate::harness::{BINARY, Cluster, NODES, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;

@@ -1,8 +1,7 @@
 //! Requests that are in flight while their stream is deleted, expires, moves or loses its store all get a
 //! valid response.
 
-use crate::harness::{Cluster, PEER_PORT, Wal, until};
-use crate::scenarios::helpers::{BINARY, NODES, next, sleep_ms, url};
+use crate::harness::{BINARY, Cluster, NODES, PEER_PORT, Wal, next, sleep_ms, until, url};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;

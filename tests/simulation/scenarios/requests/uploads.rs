@@ -1,7 +1,6 @@
 //! A client that sends `Expect: 100-continue` learns of the body limit before it uploads.
 
-use crate::harness::{ADMIN_PORT, CLIENT_PORT, Cluster};
-use crate::scenarios::helpers::{BINARY, Socket, url};
+use crate::harness::{ADMIN_PORT, BINARY, CLIENT_PORT, Cluster, Socket, url};
 use crate::scenarios::scenario;
 use anyhow::Result;
 use bytes::Bytes;

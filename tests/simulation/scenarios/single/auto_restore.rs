@@ -1,7 +1,6 @@
 //! `serve --auto-restore`: one container and a bucket.
 
-use crate::harness::{Cluster, Container, Wal, Writer, machine};
-use crate::scenarios::helpers::{sleep_ms, url};
+use crate::harness::{Cluster, Container, Wal, Writer, machine, sleep_ms, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Result, ensure};
 use headwater_env::sim::Offsets;

@@ -2,8 +2,7 @@
 
 use super::auto_restore::restores;
 use super::standby::with_single;
-use crate::harness::{Cluster, Container, ContainerFault, Supervisor, machine};
-use crate::scenarios::helpers::sleep_ms;
+use crate::harness::{Cluster, Container, ContainerFault, Supervisor, machine, sleep_ms};
 use anyhow::{Result, ensure};
 use http::Method;
 use std::time::Duration;

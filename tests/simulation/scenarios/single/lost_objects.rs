@@ -1,8 +1,7 @@
 //! A single node whose store loses or corrupts a metadata object.
 
 use super::auto_restore::{deploy_first, with_first};
-use crate::harness::{Cluster, Container, StoreLocation, Wal, machine};
-use crate::scenarios::helpers::{sleep_ms, url};
+use crate::harness::{Cluster, Container, StoreLocation, Wal, machine, sleep_ms, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Context, Result, ensure};
 use headwater_node::Exit;

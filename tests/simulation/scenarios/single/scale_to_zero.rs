@@ -1,7 +1,6 @@
 //! A container that runs for only seconds at a time keeps the promises of a node that always runs.
 
-use crate::harness::{Cluster, Container, Wal, machine};
-use crate::scenarios::helpers::{retry, sleep_ms, url};
+use crate::harness::{Cluster, Container, Wal, machine, retry, sleep_ms, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Result, ensure};
 use headwater_env::sim::Offsets;

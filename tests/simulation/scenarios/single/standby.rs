@@ -1,8 +1,9 @@
 //! `serve --single`: a replaced container stands by.
 
 use super::auto_restore::{deploy_first, restores};
-use crate::harness::{CLIENT_PORT, Cluster, Container, ContainerFault, Supervisor, Wal, Writer, machine};
-use crate::scenarios::helpers::sleep_ms;
+use crate::harness::{
+    CLIENT_PORT, Cluster, Container, ContainerFault, Supervisor, Wal, Writer, machine, sleep_ms,
+};
 use crate::scenarios::scenario_on;
 use anyhow::{Result, ensure};
 use headwater_node::Exit;

@@ -1,8 +1,7 @@
 //! `/__ds/started`, as seen by a platform that has only this check.
 
 use super::auto_restore::{deploy_first, with_first};
-use crate::harness::{Cluster, Container, Wal, machine};
-use crate::scenarios::helpers::{sleep_ms, url};
+use crate::harness::{Cluster, Container, Wal, machine, sleep_ms, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Result, ensure};
 use headwater_store::testing::{Fault, Faults, Op};

@@ -1,8 +1,7 @@
 //! A single node whose data directory is a copy, a little behind or damaged. No peer can contradict it.
 
 use super::auto_restore::{deploy_first, expect_refusal, restores, with_first};
-use crate::harness::{ADMIN_PORT, Cluster, Container, Damage, Wal, machine};
-use crate::scenarios::helpers::{sleep_ms, url};
+use crate::harness::{ADMIN_PORT, Cluster, Container, Damage, Wal, machine, sleep_ms, url};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result, ensure};
 use headwater_node::Exit;

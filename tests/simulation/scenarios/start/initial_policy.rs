@@ -1,7 +1,6 @@
 //! A new cluster serves nothing before its initial policy is active.
 
-use crate::harness::{Cluster, Wal, machine, until};
-use crate::scenarios::helpers::{sleep_ms, url};
+use crate::harness::{Cluster, Wal, machine, sleep_ms, until, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Context, Result, ensure};
 use headwater_metadata::Digest;

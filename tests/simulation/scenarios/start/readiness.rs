@@ -1,7 +1,6 @@
 //! `/ready` means that the next node may be restarted.
 
-use crate::harness::{Cluster, machine};
-use crate::scenarios::helpers::{NODES, sleep_ms};
+use crate::harness::{Cluster, NODES, machine, sleep_ms};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 

@@ -1,7 +1,6 @@
 //! A node serves only from the store that its peers use, in a state no older than its metadata.
 
-use crate::harness::{Cluster, Wal, machine};
-use crate::scenarios::helpers::{NODES, retry, sleep_ms, url};
+use crate::harness::{Cluster, NODES, Wal, machine, retry, sleep_ms, url};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Result, bail, ensure};
 use headwater_store::testing::{Fault, Op};

@@ -1,7 +1,6 @@
 //! Background work costs what has changed, not what is stored, and operators learn when it stalls.
 
-use crate::harness::{Cluster, Wal, machine, until};
-use crate::scenarios::helpers::{BINARY, retry, sleep_ms, url};
+use crate::harness::{BINARY, Cluster, Wal, machine, retry, sleep_ms, until, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;

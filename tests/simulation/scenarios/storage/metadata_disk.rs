@@ -1,7 +1,6 @@
 //! The metadata is on each node's disk. A bad disk stops the node and deletes nothing.
 
-use crate::harness::{Cluster, Wal, machine, until};
-use crate::scenarios::helpers::{BINARY, NODES, sleep_ms, url};
+use crate::harness::{BINARY, Cluster, NODES, Wal, machine, sleep_ms, until, url};
 use crate::scenarios::operations::diagnosis::activate_probe;
 use crate::scenarios::scenario_on;
 use anyhow::{Context, Result, anyhow, ensure};

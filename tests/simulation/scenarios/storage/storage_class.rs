@@ -1,7 +1,6 @@
 //! Objects that a lifecycle rule has moved to an archive class are named as such, and never taken for lost.
 
-use crate::harness::{Cluster, Wal};
-use crate::scenarios::helpers::{retry, sleep_ms, url};
+use crate::harness::{Cluster, Wal, retry, sleep_ms, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Result, bail, ensure};
 

@@ -1,7 +1,6 @@
 //! A few slow or failed store requests change neither how a node serves nor how it is judged.
 
-use crate::harness::{Cluster, Wal, seconds};
-use crate::scenarios::helpers::{NODES, sleep_ms, url};
+use crate::harness::{Cluster, NODES, Wal, seconds, sleep_ms, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Result, ensure};
 use futures_util::future::try_join_all;

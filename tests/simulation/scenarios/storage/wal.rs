@@ -1,7 +1,6 @@
 //! The rate and the format of WAL writes.
 
-use crate::harness::{Cluster, Wal};
-use crate::scenarios::helpers::{sleep_ms, url};
+use crate::harness::{Cluster, Wal, sleep_ms, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;

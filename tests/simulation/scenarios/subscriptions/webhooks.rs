@@ -1,7 +1,6 @@
 //! Webhooks stay small, and those of one tenant do not delay those of another.
 
-use crate::harness::{Cluster, WEBHOOK_ADDRESS, until};
-use crate::scenarios::helpers::{sleep_ms, url};
+use crate::harness::{Cluster, WEBHOOK_ADDRESS, sleep_ms, until, url};
 use crate::scenarios::operations::diagnosis::{expect_healthy, expect_named};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};

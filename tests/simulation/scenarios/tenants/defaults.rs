@@ -1,7 +1,6 @@
 //! The default TTL and retention of a prefix.
 
-use crate::harness::Cluster;
-use crate::scenarios::helpers::{BINARY, NODES, retry, sleep_ms, url};
+use crate::harness::{BINARY, Cluster, NODES, retry, sleep_ms, url};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use headwater_harness::eventually;

@@ -1,7 +1,6 @@
 //! Erasure leaves no deleted byte on any store or disk, and changes no live one.
 
-use crate::harness::{Cluster, Wal, machine, until};
-use crate::scenarios::helpers::{BINARY, NODES, next, retry, sleep_ms, url};
+use crate::harness::{BINARY, Cluster, NODES, Wal, machine, next, retry, sleep_ms, until, url};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::TryStreamExt;

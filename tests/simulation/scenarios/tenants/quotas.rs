@@ -1,7 +1,6 @@
 //! Usage and quotas by prefix.
 
-use crate::harness::Cluster;
-use crate::scenarios::helpers::{BINARY, NODES, next, retry, sleep_ms, url};
+use crate::harness::{BINARY, Cluster, NODES, next, retry, sleep_ms, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::join_all;

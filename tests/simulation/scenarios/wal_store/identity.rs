@@ -1,8 +1,7 @@
 //! A node refuses the wrong WAL store, and one that has gone back in time never loses records silently.
 
 use super::{OTHER, WAL, groups, on_both_formats, on_format, session_of};
-use crate::harness::{Cluster, Wal, machine, until};
-use crate::scenarios::helpers::{NODES, sleep_ms};
+use crate::harness::{Cluster, NODES, Wal, machine, sleep_ms, until};
 use crate::scenarios::start::store_identity::expect_refused;
 use anyhow::{Result, ensure};
 use futures_util::TryStreamExt;

@@ -1,8 +1,7 @@
 //! A successor seals the store that a session recorded, whichever store it uses itself.
 
 use super::{OTHER, WAL, groups, on_both_formats, on_format, restart_with, session_of};
-use crate::harness::{Cluster, Wal, until};
-use crate::scenarios::helpers::{BINARY, NODES, sleep_ms, url};
+use crate::harness::{BINARY, Cluster, NODES, Wal, sleep_ms, until, url};
 use crate::scenarios::operations::diagnosis::{expect_healthy, expect_named};
 use anyhow::{Result, ensure};
 use headwater_harness::load::Shape;

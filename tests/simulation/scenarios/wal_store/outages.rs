@@ -1,8 +1,7 @@
 //! One of the two stores fails or is busy.
 
 use super::{groups, on_both_formats, on_format, session_of};
-use crate::harness::{Wal, until};
-use crate::scenarios::helpers::{BINARY, NODES, sleep_ms, url};
+use crate::harness::{BINARY, NODES, Wal, sleep_ms, until, url};
 use crate::scenarios::operations::diagnosis::{expect_healthy, expect_named, problems};
 use anyhow::ensure;
 use headwater_store::testing::{Fault, Op};
