@@ -1,4 +1,7 @@
 //! HTTP clients on the simulated network.
+//!
+//! [`Cluster::client`] is the client of the process tests: it pools connections and returns errors.
+//! [`Cluster::request`] and its variants connect for each request, and report a failed connection as a 503.
 
 use super::{ADMIN_PORT, CLIENT_PORT, Cluster, sleep_ms};
 use anyhow::{Context, Result, ensure};
@@ -32,6 +35,7 @@ pub fn admin_url(node: u64) -> String {
     format!("http://n{node}:{ADMIN_PORT}")
 }
 
+/// The URL of a path on a node's client listener.
 pub fn url(node: u64, path: &str) -> String {
     format!("{}{path}", client_url(node))
 }
@@ -177,12 +181,12 @@ impl Cluster {
         panic!("too many redirects");
     }
 
-    /// Follows redirects and retries on 503.
-    pub async fn retry(&self, node: u64, method: Method, path: &str, body: &str) -> Response {
+    /// Like [`Cluster::follow`], and retries on 503.
+    pub async fn follow_retrying(&self, node: u64, method: Method, path: &str, body: &str) -> Response {
         self.send_with_retries(node, method, path, body).await.0
     }
 
-    /// Like `retry`, and also returns whether it had to retry.
+    /// Like [`Cluster::follow_retrying`], and also returns whether it had to retry.
     pub(super) async fn send_with_retries(
         &self,
         node: u64,
@@ -195,7 +199,7 @@ impl Cluster {
             if response.status != StatusCode::SERVICE_UNAVAILABLE {
                 return (response, tries > 0);
             }
-            tokio::time::sleep(Duration::from_millis(200)).await;
+            sleep_ms(200).await;
         }
         panic!("{method} {path}: every attempt returned 503");
     }

@@ -1,14 +1,14 @@
 //! Whole `serve` processes from one template, which are known by their machine because they share node ids.
 
 use super::executor::Process;
-use super::{Cluster, admin_url, arm, client_url, machine};
+use super::{Cluster, admin_url, arm, machine, sleep_ms, url};
 use anyhow::{Context, Result, bail};
 use headwater_node::Exit;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 const PATIENCE: Duration = Duration::from_secs(90);
 
@@ -57,7 +57,7 @@ impl Container {
     /// Whether its client port says that it is healthy but not ready.
     pub async fn is_standby(&self, cluster: &Cluster) -> bool {
         for (path, status) in [("/__ds/health", 200), ("/__ds/ready", 503)] {
-            let response = cluster.client().get(format!("{}{path}", client_url(self.host))).send().await;
+            let response = cluster.client().get(url(self.host, path)).send().await;
             if !response.is_ok_and(|response| response.status == status) {
                 return false;
             }
@@ -68,7 +68,7 @@ impl Container {
     pub async fn wait_for_standby(&self, cluster: &Cluster) -> Result<()> {
         let stands_by = async {
             while !self.is_standby(cluster).await {
-                sleep(Duration::from_millis(50)).await;
+                sleep_ms(50).await;
             }
         };
         timeout(PATIENCE, stands_by).await.with_context(|| format!("host {} does not stand by", self.host))
@@ -81,7 +81,7 @@ impl Container {
                 if self.has_exited() {
                     bail!("the container on host {host} has ended with {:?}", self.wait().await);
                 }
-                sleep(Duration::from_millis(50)).await;
+                sleep_ms(50).await;
             }
             Ok(())
         };

@@ -5,7 +5,7 @@
 //! kill a process is to drop its runtime, and to pause it is to stop polling it. Time advances only when
 //! every runtime is idle.
 
-use super::{cost, system_clock};
+use super::{cost, sleep_ms, system_clock};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use headwater_env::faults::Scope;
 use std::cell::{Cell, RefCell};
@@ -224,7 +224,7 @@ fn detached_tasks_stop_while_their_process_is_paused_and_are_dropped_with_it() {
         process.spawn(async {
             tokio::spawn(async move {
                 loop {
-                    tokio::time::sleep(Duration::from_millis(100)).await;
+                    sleep_ms(100).await;
                     sender.send_modify(|count| *count += 1);
                 }
             });
@@ -232,11 +232,11 @@ fn detached_tasks_stop_while_their_process_is_paused_and_are_dropped_with_it() {
         // The timer that expired during the pause fires on resuming.
         for (paused, expected) in [(false, 2), (true, 2), (false, 5)] {
             process.state.set_paused(paused);
-            tokio::time::sleep(Duration::from_millis(250)).await;
+            sleep_ms(250).await;
             assert_eq!(*count.borrow(), expected);
         }
         drop(process);
-        tokio::time::sleep(Duration::from_millis(1)).await;
+        sleep_ms(1).await;
         assert!(count.has_changed().is_err(), "the task still holds its sender");
     });
 }

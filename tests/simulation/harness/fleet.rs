@@ -1,10 +1,10 @@
 //! Clusters that span zones, and whose machines are replaced.
 
-use super::{Cluster, machine, until};
+use super::{Cluster, machine, sleep_ms, until};
 use anyhow::{Result, ensure};
 use std::collections::BTreeSet;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 /// The time within which the other zones serve every stream. See docs/operating.md.
 const ZONE_FAILOVER: Duration = Duration::from_secs(5);
@@ -20,7 +20,7 @@ impl Cluster {
 
     pub async fn start_ready(&mut self, node: u64) {
         self.start(node).await;
-        self.ready(node).await;
+        self.wait_until_ready(node).await;
     }
 
     /// Replaces a machine by one in the same zone as an instance refresh does, with no check but `/ready`.
@@ -78,7 +78,7 @@ impl Cluster {
             self.start(node).await;
         }
         for &node in nodes {
-            self.ready(node).await;
+            self.wait_until_ready(node).await;
         }
     }
 
@@ -98,7 +98,7 @@ impl Cluster {
                 println!("served after {:?} without nodes {failed:?}", start.elapsed());
                 return Ok(());
             }
-            sleep(Duration::from_millis(100)).await;
+            sleep_ms(100).await;
         }
     }
 }

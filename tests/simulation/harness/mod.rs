@@ -1,4 +1,6 @@
 //! A simulated cluster: starts, pauses, kills and restarts complete nodes.
+//!
+//! The helpers that most tests use are in `nodes.rs`, `streams.rs`, `admin.rs`, `client.rs` and `time.rs`.
 
 mod admin;
 mod client;

@@ -1,6 +1,6 @@
 //! Faults of one node in a cluster of three, and the check that the other two serve every stream.
 
-use super::{Cluster, StoreLink, machine, until};
+use super::{Cluster, StoreLink, machine, sleep_ms, until};
 use anyhow::{Context, Result, ensure};
 use headwater_env::sim::Firewall;
 use headwater_metadata::NodeId;
@@ -143,7 +143,7 @@ impl Cluster {
                 println!("{fault:?} on node {node}: served after {elapsed:?}");
                 return Ok(out);
             }
-            sleep(Duration::from_millis(100)).await;
+            sleep_ms(100).await;
         }
     }
 

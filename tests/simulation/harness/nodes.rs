@@ -1,6 +1,6 @@
 //! Forming a cluster, and waiting for its nodes.
 
-use super::{Cluster, client_url, machine, until};
+use super::{Cluster, client_url, machine, sleep_ms, until};
 use anyhow::{Result, ensure};
 use headwater_harness::eventually;
 use headwater_metadata::Session;
@@ -25,14 +25,15 @@ impl Cluster {
         until(|| self.parts(1).metadata.status().voters.len() == voters).await;
     }
 
-    /// A cluster of three serving voters.
+    /// A cluster of three serving voters with the default configuration, for tests that choose their seed.
     pub async fn three(seed: u64) -> Cluster {
         let mut cluster = Cluster::new(seed);
         cluster.bootstrap(3).await;
         cluster
     }
 
-    /// Starts three nodes that are evicted after this many seconds at the latest.
+    /// Starts three nodes that are evicted after this many seconds at the latest, and waits until streams
+    /// can be placed on all of them.
     pub async fn start_three(&mut self, evict_after: u64) -> Result<()> {
         self.start_three_with(evict_after, |_| {}).await
     }
@@ -47,7 +48,7 @@ impl Cluster {
         });
         self.bootstrap(3).await;
         for node in NODES {
-            self.wait_ready(node).await?;
+            self.wait_until_placeable(node).await?;
         }
         self.assert_converged().await;
         Ok(())
@@ -56,7 +57,7 @@ impl Cluster {
     /// Starts a stopped node and waits until streams can be placed on it.
     pub async fn restart(&mut self, node: u64) -> Result<()> {
         self.start(node).await;
-        self.wait_ready(node).await
+        self.wait_until_placeable(node).await
     }
 
     /// Waits until the node serves.
@@ -66,19 +67,19 @@ impl Cluster {
     }
 
     /// Waits until the node's `/ready` returns 200.
-    pub async fn ready(&self, node: u64) {
+    pub async fn wait_until_ready(&self, node: u64) {
         self.wait_until_serving(node).await;
         for _ in 0..3_000 {
             if self.admin(node, http::Method::GET, "/ready", "").await.status.is_success() {
                 return;
             }
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            sleep_ms(20).await;
         }
         panic!("timed out waiting for node {node} to be ready");
     }
 
     /// Waits until a node serves and has sent the load report that placement requires.
-    pub async fn wait_ready(&self, node: u64) -> Result<()> {
+    pub async fn wait_until_placeable(&self, node: u64) -> Result<()> {
         self.wait_until_serving(node).await;
         eventually(&format!("node {node} to be ready"), || async {
             self.api(node).ready().await?;

@@ -1,6 +1,6 @@
 //! A live reader that notes when and how its stream ends.
 
-use super::{Cluster, client_url};
+use super::{Cluster, url};
 use anyhow::{Context, Result, ensure};
 use headwater_harness::Client;
 use std::time::Duration;
@@ -32,7 +32,7 @@ impl Reader {
 
     /// Like [`Reader::start`], for a task that cannot borrow the cluster.
     pub fn over(client: Client, nodes: &[u64], stream: &str) -> Reader {
-        let urls = nodes.iter().map(|node| client_url(*node) + stream).collect();
+        let urls = nodes.iter().map(|node| url(*node, stream)).collect();
         Reader { stream: stream.to_owned(), task: tokio::spawn(follow(client, urls)) }
     }
 

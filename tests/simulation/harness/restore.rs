@@ -1,7 +1,7 @@
 //! Runs `headwater restore` as a simulated process, and inspects the store.
 
 use super::executor::Process;
-use super::{Cluster, machine};
+use super::{Cluster, machine, sleep_ms};
 use anyhow::Result;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
@@ -10,7 +10,6 @@ use headwater_node_recovery::{Loss, Restore, RestoreOptions};
 use headwater_store::testing::Op;
 use object_store::{ObjectStore, ObjectStoreExt};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// A restore that has been planned. Dropping it makes it a dry run.
 pub struct PlannedRestore {
@@ -96,7 +95,7 @@ impl Cluster {
         };
         let reached = async {
             while requests() < limit {
-                tokio::time::sleep(Duration::from_millis(1)).await;
+                sleep_ms(1).await;
             }
         };
         let interrupted = tokio::select! {
@@ -106,7 +105,7 @@ impl Cluster {
         };
         self.world.crash(&machine);
         // The machine takes longer to reboot than its requests take to arrive.
-        tokio::time::sleep(Duration::from_millis(self.max_store_latency_ms + 1)).await;
+        sleep_ms(self.max_store_latency_ms + 1).await;
         interrupted
     }
 

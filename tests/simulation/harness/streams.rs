@@ -42,7 +42,7 @@ impl Cluster {
 
     /// Appends and asserts success.
     pub async fn append(&self, node: u64, path: &str, body: &str) {
-        let response = self.retry(node, Method::POST, path, body).await;
+        let response = self.follow_retrying(node, Method::POST, path, body).await;
         assert_eq!(response.status, StatusCode::NO_CONTENT, "{response:?}");
     }
 
@@ -52,11 +52,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Reads a stream through a node until it is up to date.
+    /// Reads a stream through a node until it is up to date. Retries every 503 and failed connection.
     pub async fn read(&self, node: u64, path: &str) -> String {
         let (mut text, mut from) = (String::new(), "-1".to_owned());
         loop {
-            let response = self.retry(node, Method::GET, &format!("{path}?offset={from}"), "").await;
+            let response =
+                self.follow_retrying(node, Method::GET, &format!("{path}?offset={from}"), "").await;
             assert_eq!(response.status, StatusCode::OK, "{response:?}");
             text.push_str(std::str::from_utf8(&response.body).unwrap());
             if response.headers.contains_key("stream-up-to-date") {
@@ -66,14 +67,15 @@ impl Cluster {
         }
     }
 
-    pub async fn read_text(&self, node: u64, stream: &str) -> Result<String> {
+    /// Like [`Cluster::read`], but retries only on `Retry-After`, and returns any other failure.
+    pub async fn try_read(&self, node: u64, stream: &str) -> Result<String> {
         Ok(String::from_utf8(self.client().read_all(&url(node, stream)).await?.into())?)
     }
 
     /// Checks the content of a stream through every running node.
     pub async fn expect_content(&self, stream: &str, expected: &str) -> Result<()> {
         for node in self.running() {
-            let content = self.read_text(node, stream).await?;
+            let content = self.try_read(node, stream).await?;
             ensure!(content == expected, "{stream} through node {node}: {content:?}, expected {expected:?}");
         }
         Ok(())

@@ -1,9 +1,9 @@
 //! A sequential writer that verifies its own stream.
 
-use super::{Cluster, Response};
+use super::{Cluster, Response, sleep_ms};
 use http::{Method, StatusCode};
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 /// A client that appends consecutive numbers to a stream and records which were acknowledged.
 pub struct Writer {
@@ -40,7 +40,7 @@ impl Writer {
             if response.is_ok_and(|response| response.status == StatusCode::NO_CONTENT) {
                 last = Instant::now();
             }
-            sleep(Duration::from_millis(100)).await;
+            sleep_ms(100).await;
         }
         longest
     }

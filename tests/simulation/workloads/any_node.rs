@@ -3,7 +3,7 @@
 //! Besides the history, it checks that an SSE response ends only when its own node is killed or has no session.
 
 use super::chaos::{Options, Report, report_of, set_evict_after};
-use crate::harness::{CLIENT_PORT, Cluster, client_url, machine};
+use crate::harness::{CLIENT_PORT, Cluster, NODES, client_url, machine, sleep_ms, url};
 use anyhow::{Context, Result, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -25,7 +25,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-const NODES: [u64; 3] = [1, 2, 3];
 /// Readers per node: one that stays connected, one that reconnects often and two that poll.
 const READERS: u64 = 4;
 
@@ -184,7 +183,7 @@ impl Processes {
 /// Waits until every reader has what the stream has now.
 async fn catch_up(client: &Client, stream: &str, readers: &[Reader<'_>]) -> Result<()> {
     let tail = eventually("the tail", || async {
-        let response = client.head(format!("{}{stream}", client_url(1))).send().await?.expect(200)?;
+        let response = client.head(url(1, stream)).send().await?.expect(200)?;
         response.next_offset().map(str::to_owned).context("no offset")
     });
     let tail = tail.await?;
@@ -219,7 +218,7 @@ impl Reader<'_> {
                 1 => self.events(1 + random.below(4)).await?,
                 _ => self.poll().await?,
             }
-            sleep(Duration::from_millis(1 + random.below(700))).await;
+            sleep_ms(1 + random.below(700)).await;
         }
     }
 
@@ -235,7 +234,7 @@ impl Reader<'_> {
 
     async fn poll(&self) -> Result<()> {
         let began = self.history.now();
-        let request = self.client.get(client_url(self.node) + &self.target("long-poll"));
+        let request = self.client.get(url(self.node, &self.target("long-poll")));
         let Ok(response) = request.send().await else { return Ok(()) };
         match (response.status.as_u16(), response.next_offset()) {
             (200 | 204, Some(next)) => self.record(began, next, response.text(), response.up_to_date()),

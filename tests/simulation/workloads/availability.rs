@@ -4,16 +4,15 @@
 //! stale and no acknowledged append lost, and the healthy majority must serve every stream within a limit.
 
 use super::chaos::{Options, Report, report_of, wal_of};
-use crate::harness::{Cluster, FORWARD, NodeFault, Wal, client_url, machine, until};
+use crate::harness::{Cluster, FORWARD, NODES, NodeFault, Wal, client_url, machine, sleep_ms, until};
 use anyhow::{Result, ensure};
 use headwater_env::sim::Firewall;
 use headwater_harness::chaos::Random;
 use headwater_harness::load::{Load, Shape};
 use http::Method;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-const NODES: [u64; 3] = [1, 2, 3];
 /// A stream that only [`refuse`] writes, so that its owner finds no seal.
 const QUIET: &str = "/quiet";
 
@@ -56,7 +55,7 @@ async fn run(seed: u64, mut cluster: Cluster, bug: Option<&str>) -> Result<()> {
     let (fault, node) = (faults[random.below(faults.len() as u64) as usize], 1 + random.below(3));
     println!("seed {seed}: {fault:?} on node {node}, leader {:?}", cluster.leader());
     place(&cluster, &load.streams()[0], node).await;
-    sleep(Duration::from_millis(random.below(500))).await;
+    sleep_ms(random.below(500)).await;
     let active = cluster.inject(fault, node);
     cluster.expect_service(fault, node, load.streams()).await?;
     drop(active);
@@ -84,7 +83,7 @@ async fn refuse(cluster: &Cluster, random: &mut Random) -> Result<()> {
     cluster.create(1, QUIET).await;
     cluster.append(1, QUIET, "old").await;
     place(cluster, QUIET, owner).await;
-    sleep(Duration::from_millis(200 + random.below(200))).await;
+    sleep_ms(200 + random.below(200)).await;
     let fault = if random.below(3) == 0 { NodeFault::Inbound } else { NodeFault::Isolated }(Firewall::Reject);
     let active = cluster.inject(fault, owner);
     let append = async {
@@ -94,7 +93,7 @@ async fn refuse(cluster: &Cluster, random: &mut Random) -> Result<()> {
             .status
             .is_success()
         {
-            sleep(Duration::from_millis(10)).await;
+            sleep_ms(10).await;
         }
     };
     ensure!(

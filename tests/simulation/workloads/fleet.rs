@@ -4,7 +4,7 @@
 //! acknowledged append may be lost.
 
 use super::chaos::{Options, Report, report_of};
-use crate::harness::{Cluster, Container, client_url};
+use crate::harness::{Cluster, Container, client_url, sleep_ms};
 use anyhow::{Result, ensure};
 use headwater_harness::chaos::Random;
 use headwater_harness::load::{Load, Shape};
@@ -45,7 +45,7 @@ async fn run(seed: u64, mut cluster: Cluster) -> Result<()> {
     // One round is always the failure of a zone.
     let zone_round = random.below(ROUNDS);
     for round in 0..ROUNDS {
-        sleep(Duration::from_millis(random.below(500))).await;
+        sleep_ms(random.below(500)).await;
         let event =
             if round == zone_round { Event::ZoneFailure } else { NODE_EVENTS[random.below(3) as usize] };
         // Mostly a voter, because learners are easy to replace.
@@ -90,7 +90,7 @@ async fn redeploy(cluster: &mut Cluster, random: &mut Random) -> Result<Vec<Cont
     let mut successors = Vec::new();
     for &node in &voters {
         successors.push(cluster.container(100 + node, node, false));
-        sleep(Duration::from_millis(random.below(2) * random.below(300))).await;
+        sleep_ms(random.below(2) * random.below(300)).await;
     }
     for &node in &voters {
         ensure!(cluster.wait_for_exit(node).await? == Exit::Replaced);

@@ -4,7 +4,7 @@
 //! crashes. Nothing may be stored twice.
 
 use super::chaos::{Options, Report, report_of, set_evict_after};
-use crate::harness::{Cluster, NodeFault, client_url, machine, until};
+use crate::harness::{Cluster, NODES, NodeFault, machine, sleep_ms, until, url};
 use anyhow::{Result, ensure};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use headwater_harness::chaos::Random;
@@ -17,7 +17,6 @@ use std::future::ready;
 use std::time::Duration;
 use tokio::time::sleep;
 
-const NODES: [u64; 3] = [1, 2, 3];
 const STREAM: &str = "/s";
 /// As in the official producers.
 const IN_FLIGHT: usize = 5;
@@ -37,7 +36,7 @@ pub fn simulate(seed: u64, options: Options) -> Report {
         let mut random = Random::new(seed);
         let entry = 1 + random.below(3);
         start(seed, &mut cluster, &mut random).await;
-        let writers = Writers::new(cluster.client(), client_url(entry) + STREAM);
+        let writers = Writers::new(cluster.client(), url(entry, STREAM));
         writers.client.create(&writers.url).await?;
         let faults = async {
             let mut faults = [Fault::Kill, Fault::Stop, Fault::Vanish, Fault::Transfer];
@@ -80,7 +79,7 @@ async fn round(
     writers.progress().await;
     transfer(cluster, entry, owner).await?;
     writers.progress().await;
-    sleep(Duration::from_millis(random.below(50))).await;
+    sleep_ms(random.below(50)).await;
     println!("{fault:?} node={owner}");
     cluster.world.record(format_args!("fault {fault:?} node={owner}"), &[]);
     writers.owner_crashes.set(matches!(fault, Fault::Kill | Fault::Vanish));
@@ -91,7 +90,7 @@ async fn round(
             } else {
                 cluster.stop(owner).await;
             }
-            sleep(Duration::from_millis(random.below(2_000))).await;
+            sleep_ms(random.below(2_000)).await;
             cluster.try_start(cluster.config(owner)).await?;
         }
         Fault::Vanish => {
@@ -114,7 +113,7 @@ async fn transfer(cluster: &Cluster, via: u64, to: u64) -> Result<()> {
         }
         let request = format!(r#"{{"stream":"{STREAM}","to":{to}}}"#);
         let response = cluster.admin(via, Method::POST, "/admin/transfer", &request).await;
-        sleep(Duration::from_millis(300)).await;
+        sleep_ms(300).await;
         anyhow::bail!("{response:?}")
     })
     .await

@@ -1,7 +1,7 @@
 //! The outages workload: rehearses random rules on a labelled cluster, kills a zone, and compares the streams that get
 //! 503 with those that the rehearsal called stranded.
 
-use crate::harness::{Cluster, until};
+use crate::harness::{Cluster, sleep_ms, until};
 use crate::workloads::chaos::{Options, Report, report_of, set_evict_after};
 use anyhow::{Context, Result, bail, ensure};
 use headwater_harness::chaos::Random;
@@ -170,7 +170,7 @@ async fn is_refused(cluster: &Cluster, node: u64, stream: &str) -> Result<bool> 
         match response.status.as_u16() {
             204 => return Ok(false),
             503 if String::from_utf8_lossy(&response.body).contains("no-candidate") => return Ok(true),
-            503 => sleep(Duration::from_millis(200)).await,
+            503 => sleep_ms(200).await,
             _ => bail!("{stream}: {response:?}"),
         }
     }

@@ -3,7 +3,7 @@
 //! A seed determines the WAL format, which nodes make the mistake, how they went down and what else is down.
 
 use super::chaos::{Options, Report, report_of, set_evict_after};
-use crate::harness::{Cluster, StoreLocation, client_url, machine};
+use crate::harness::{Cluster, NODES, StoreLocation, client_url, machine, sleep_ms};
 use anyhow::{Context, Result, ensure};
 use futures_util::future::join_all;
 use headwater_harness::chaos::Random;
@@ -11,9 +11,8 @@ use headwater_harness::load::{Load, Shape};
 use headwater_metadata::NodeId;
 use headwater_node::node::Phase;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-const NODES: [u64; 3] = [1, 2, 3];
 const ROUNDS: u64 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -104,7 +103,7 @@ impl Simulation {
     }
 
     async fn pause_below(&mut self, millis: u64) {
-        sleep(Duration::from_millis(self.random.below(millis))).await;
+        sleep_ms(self.random.below(millis)).await;
     }
 
     async fn round(&mut self, mistake: &Mistake, load: &Load) -> Result<()> {
@@ -172,7 +171,7 @@ impl Simulation {
             if running.is_empty() || Instant::now() > deadline {
                 return Ok(());
             }
-            sleep(Duration::from_millis(20)).await;
+            sleep_ms(20).await;
         }
     }
 
@@ -203,7 +202,7 @@ impl Simulation {
             self.cluster.adopt(started?);
         }
         for node in NODES {
-            self.cluster.ready(node).await;
+            self.cluster.wait_until_ready(node).await;
         }
         Ok(())
     }

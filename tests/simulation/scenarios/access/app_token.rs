@@ -73,7 +73,7 @@ fn a_single_node_that_may_have_been_replaced_is_not_ready_and_accepts_no_token()
         }
 
         cluster.set_store_cut(1, false);
-        cluster.ready(1).await;
+        cluster.wait_until_ready(1).await;
         expect_readiness(cluster, 200).await?;
         ensure!(cluster.call(1, APP_TOKEN, "GET", "/a", "").await?.expect(200)?.text() == "x");
         Ok(())

@@ -32,8 +32,8 @@ fn a_backup_has_committed_and_uncommitted_data_and_producers() {
         produce(&copy, "/a", "late", "1", "3").await;
         assert_eq!(copy.read(2, "/a").await, "0123");
         assert_eq!(copy.read(2, "/fork").await, format!("01{}", "f".repeat(40)));
-        assert_eq!(copy.retry(1, Method::POST, "/fork", "x").await.status, 409);
-        assert_eq!(copy.retry(1, Method::GET, "/deleted", "").await.status, 404);
+        assert_eq!(copy.follow_retrying(1, Method::POST, "/fork", "x").await.status, 409);
+        assert_eq!(copy.follow_retrying(1, Method::GET, "/deleted", "").await.status, 404);
         copy.assert_converged().await;
         assert_eq!(source.read(1, "/a").await, "012after");
     });
@@ -105,8 +105,9 @@ fn a_restored_cluster_accepts_only_offsets_from_before_the_backup() {
         restore(&mut copy).await;
         copy.append(1, "/a", "xyz").await;
         create_with(&copy, "/new/0", "xyz").await;
-        let read =
-            async |path, offset| copy.retry(1, Method::GET, &format!("{path}?offset={offset}"), "").await;
+        let read = async |path, offset| {
+            copy.follow_retrying(1, Method::GET, &format!("{path}?offset={offset}"), "").await
+        };
         assert_eq!(read("/fork", &early).await.body, "f");
         assert!(read("/a", &early).await.body.starts_with(b"2"));
         assert_eq!(read("/a", &last).await.body, "xyz");

@@ -46,7 +46,7 @@ async fn disrupt(source: &mut Cluster, random: &mut Random, round: u64) {
     let transfer =
         format!(r#"{{"stream":"/load/{}","to":{}}}"#, random.below(STREAMS as u64), 1 + random.below(3));
     source.admin(1, Method::POST, "/admin/transfer", &transfer).await;
-    let deleted = source.retry(1, Method::DELETE, &format!("/doomed/{round}"), "").await;
+    let deleted = source.follow_retrying(1, Method::DELETE, &format!("/doomed/{round}"), "").await;
     assert!(deleted.status == 204 || deleted.status == 404, "{deleted:?}");
     tokio::time::sleep(Duration::from_millis(random.below(1_000))).await;
     let node = 1 + random.below(3);
@@ -114,6 +114,6 @@ async fn scenario(seed: u64, wal: Wal, rounds: u64) {
         assert_eq!(produce(&copy, &path, "p", &count.to_string(), "next").await.status, 200);
     }
     for round in 0..rounds - 1 {
-        assert_eq!(copy.retry(1, Method::GET, &format!("/doomed/{round}"), "").await.status, 404);
+        assert_eq!(copy.follow_retrying(1, Method::GET, &format!("/doomed/{round}"), "").await.status, 404);
     }
 }

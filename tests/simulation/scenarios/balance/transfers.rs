@@ -54,7 +54,7 @@ async fn crash_source(cluster: &mut Cluster, point: &str) -> Result<()> {
     append(cluster, source, stream, "third,").await?;
     let after = cluster.api(source).stream(stream).await?;
     ensure!(after["epoch"] == before["epoch"] && after["owner"] == target, "{before} became {after}");
-    let content = cluster.read_text(third, stream).await?;
+    let content = cluster.try_read(third, stream).await?;
     ensure!(content.replace("during,", "") == "first,second,third,", "{content:?}");
     cluster.expect_content(stream, &content).await
 }

@@ -378,13 +378,13 @@ fn reordered_records_survive_trims_and_a_crash() {
             ensure!(cluster.metric_sum(&[1], "headwater_stream_commits_total").await? > 0.0);
             let mut before = Vec::new();
             for stream in STREAMS {
-                before.push(cluster.read_text(1, stream).await?);
+                before.push(cluster.try_read(1, stream).await?);
             }
             cluster.power_cut(1);
             cluster.restart(1).await?;
             for (stream, text) in STREAMS.into_iter().zip(before) {
                 assert_eq!(text.len(), "first,".len() + 40 + if stream == "/3" { 0 } else { 8 * LARGE });
-                ensure!(cluster.read_text(1, stream).await? == text, "{stream} has changed");
+                ensure!(cluster.try_read(1, stream).await? == text, "{stream} has changed");
             }
             Ok(())
         });

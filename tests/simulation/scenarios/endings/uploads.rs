@@ -53,7 +53,7 @@ async fn upload_slowly(cluster: &Cluster, node: u64, stream: &str, framing: Fram
 
     let head = socket.head().await?;
     ensure!(head.status == 204, "{stream}, {framing:?}, through node {node}: {head:?}");
-    ensure!(cluster.read_text(node, stream).await?.ends_with(&piece().repeat(PIECES)));
+    ensure!(cluster.try_read(node, stream).await?.ends_with(&piece().repeat(PIECES)));
     Ok(())
 }
 

@@ -49,7 +49,7 @@ async fn isolate_owner(cluster: &Cluster, load: &Load, node: u64) -> Result<()> 
         ensure!(late.is_none(), "{stream}: acknowledged {late:?} after the takeover at {takeover:?}");
     }
     load.progress(15).await?;
-    cluster.wait_ready(node).await
+    cluster.wait_until_placeable(node).await
 }
 
 /// Cases: OWN-05.

@@ -1,6 +1,6 @@
 //! Stream ownership in a cluster of three: redirects, restarts, eviction and takeover.
 
-use crate::harness::{Cluster, run, until};
+use crate::harness::{Cluster, run, sleep_ms, until};
 use headwater_env::sim::Offsets;
 use headwater_metadata::{Command, Digest, NodeId, Outcome};
 use headwater_node::Exit;
@@ -262,7 +262,7 @@ fn only_orphans_of_an_ended_session_are_deleted() {
             if cluster.objects.head(&left).await.is_err() {
                 break;
             }
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            sleep_ms(100).await;
         }
         assert!(cluster.objects.head(&left).await.is_err(), "the orphan was not deleted");
         assert_eq!(cluster.read(owner, "/a").await, "kept");
@@ -326,7 +326,7 @@ fn wrong_clock_expires_nothing_while_a_node_is_down() {
                 }
                 tokio::time::sleep(Duration::from_secs(30)).await;
                 for path in ["/before", "/meanwhile", "/after"] {
-                    let response = cluster.retry(2, Method::HEAD, path, "").await;
+                    let response = cluster.follow_retrying(2, Method::HEAD, path, "").await;
                     assert_eq!(
                         response.status,
                         StatusCode::OK,

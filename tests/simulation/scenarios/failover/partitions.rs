@@ -1,7 +1,7 @@
 //! Partitions between nodes while clients and the store stay reachable: what the minority serves, and how it
 //! rejoins.
 
-use crate::harness::{Cluster, Writer, run, seconds, until};
+use crate::harness::{Cluster, Writer, run, seconds, sleep_ms, until};
 use http::{Method, StatusCode};
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ async fn write(cluster: &Cluster, writers: &mut [(u64, &mut Writer)], time: Dura
     let writing = writers.iter_mut().map(|(node, writer)| async move {
         while tokio::time::Instant::now() < end {
             writer.append(cluster, *node).await;
-            tokio::time::sleep(Duration::from_millis(250)).await;
+            sleep_ms(250).await;
         }
     });
     futures_util::future::join_all(writing).await;
@@ -71,7 +71,7 @@ async fn cut_off(cluster: &Cluster, node: u64) -> u64 {
     write(cluster, &mut [(node, &mut mine), (other, &mut theirs)], seconds(10)).await;
     while !moved() {
         mine.append(cluster, other).await;
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        sleep_ms(10).await;
     }
     assert_eq!(mine.append(cluster, other).await.status, StatusCode::NO_CONTENT);
     // The old owner is unaware of the new one. It may return its data, but not report it as up to date.
@@ -121,9 +121,12 @@ fn isolated_owner_returns_503_for_a_newer_offset() {
         isolate(&cluster, owner);
         until(|| cluster.parts(other).metadata.view().retired(old).is_some_and(|ended| ended.recovered))
             .await;
-        assert_eq!(cluster.retry(other, Method::DELETE, &path, "").await.status, StatusCode::NO_CONTENT);
+        assert_eq!(
+            cluster.follow_retrying(other, Method::DELETE, &path, "").await.status,
+            StatusCode::NO_CONTENT
+        );
         cluster.create(other, &path).await;
-        let appended = cluster.retry(other, Method::POST, &path, "new").await;
+        let appended = cluster.follow_retrying(other, Method::POST, &path, "new").await;
         let offset = appended.headers["stream-next-offset"].to_str().unwrap();
         let response = cluster.request(owner, Method::GET, &format!("{path}?offset={offset}"), "").await;
         assert_eq!(response.status, StatusCode::SERVICE_UNAVAILABLE, "{response:?}");
@@ -150,7 +153,7 @@ fn node_behind_the_purge_point_gets_a_snapshot() {
         let mut number = 0;
         while status(leader_id).purged <= Some(last) {
             cluster.create(leader_id, &format!("/{number}")).await;
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            sleep_ms(100).await;
             number += 1;
             assert!(number < 2_000, "the log was never purged: {:?}", status(leader_id));
         }

@@ -59,7 +59,7 @@ impl Appender {
 
     /// Reads the stream and fails on a duplicate.
     async fn stored(&self, cluster: &Cluster, node: u64) -> Result<BTreeSet<u64>> {
-        let content = cluster.read_text(node, &self.stream).await?;
+        let content = cluster.try_read(node, &self.stream).await?;
         let mut stored = BTreeSet::new();
         for record in content.strip_prefix("first,").context("first record lost")?.split_terminator(',') {
             ensure!(stored.insert(record.parse()?), "record {record} is duplicated");
@@ -71,7 +71,7 @@ impl Appender {
         let stored = self.stored(cluster, 1).await?;
         let lost: Vec<_> = self.acked.difference(&stored).collect();
         ensure!(lost.is_empty(), "acknowledged records lost: {lost:?}");
-        cluster.expect_content(&self.stream, &cluster.read_text(1, &self.stream).await?).await?;
+        cluster.expect_content(&self.stream, &cluster.try_read(1, &self.stream).await?).await?;
         cluster.assert_converged().await;
         Ok(())
     }
@@ -95,7 +95,7 @@ async fn wait_for_new_session(cluster: &mut Cluster, node: u64, old_epoch: u64) 
     })
     .await?;
     ensure!(cluster.exit_result(node).await.is_none(), "the process exited");
-    cluster.wait_ready(node).await
+    cluster.wait_until_placeable(node).await
 }
 
 async fn kill_owner(cluster: &mut Cluster, owner: u64, stream: &str) -> Result<()> {

@@ -86,7 +86,7 @@ fn trim_applies_on_all_nodes_and_survives_crashes() {
             cluster.try_start(cluster.config(node)).await?;
         }
         for node in NODES {
-            cluster.wait_ready(node).await?;
+            cluster.wait_until_placeable(node).await?;
         }
         eventually("the recovery", || expect_start(cluster, stream, &second, &third, "four")).await?;
         cluster.expect_content("/fork", "one,two,").await?;
@@ -224,7 +224,7 @@ fn retention_limits_are_enforced_in_the_background() {
 fn lines_expire_close_to_their_age_limit() {
     scenario(async |cluster| {
         cluster.bootstrap(1).await;
-        cluster.wait_ready(1).await?;
+        cluster.wait_until_placeable(1).await?;
         let (client, stream) = (cluster.client(), "/lines");
         let create = client.put(url(1, stream)).content_type(BINARY);
         create.header("headwater-retain-age", "240").follow().await?.expect(201)?;
@@ -233,7 +233,7 @@ fn lines_expire_close_to_their_age_limit() {
             appended.push(Instant::now());
             append(&client, stream, "line\n").await?;
             sleep_ms(2_000).await;
-            let kept = cluster.read_text(1, stream).await?.lines().count();
+            let kept = cluster.try_read(1, stream).await?.lines().count();
             let younger_than = |age| appended.iter().filter(|at| at.elapsed().as_secs() < age).count();
             let allowed = younger_than(240)..=younger_than(264);
             ensure!(allowed.contains(&kept), "{kept} lines are kept, expected {allowed:?}");

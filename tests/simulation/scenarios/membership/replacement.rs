@@ -105,7 +105,7 @@ fn five_nodes_that_stop_at_once_start_again() {
                 cluster.try_start(cluster.config(node)).await?;
             }
             for node in 1..=5 {
-                cluster.ready(node).await;
+                cluster.wait_until_ready(node).await;
             }
             ensure!(cluster.read(5, "/a").await == "kept");
         }

@@ -52,7 +52,7 @@ fn a_node_with_a_new_address_waits_until_each_peer_has_it() {
             expect_waiting(cluster, 2, "name resolution").await?;
 
             cluster.set_dns(3, 2, None);
-            cluster.ready(2).await;
+            cluster.wait_until_ready(2).await;
             sleep_ms(5_000).await;
             let candidates = cluster.candidates(1);
             ensure!(
@@ -104,7 +104,7 @@ fn a_node_that_cannot_resolve_a_live_peer_waits_instead_of_blaming_it() {
 
         // The name of a dead peer holds nothing up.
         cluster.kill(3);
-        cluster.ready(2).await;
+        cluster.wait_until_ready(2).await;
         Ok(())
     });
 }

@@ -1,6 +1,6 @@
 //! The admin API: status, changes and errors.
 
-use crate::harness::{Cluster, run, until};
+use crate::harness::{Cluster, run, sleep_ms, until};
 use headwater_metadata::{Answer, Command, NodeId, Outcome};
 use headwater_node::config::ServeConfig;
 use headwater_store::testing::{Fault, Op};
@@ -54,7 +54,7 @@ fn only_client_requests_keep_a_stream_open() {
         let owner = cluster.owner(1, "/a").unwrap();
         for _ in 0..50 {
             assert_eq!(cluster.request(owner, Method::HEAD, "/a", "").await.status, StatusCode::OK);
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            sleep_ms(100).await;
         }
         assert_eq!(cluster.owner(1, "/a"), Some(owner), "client requests must keep the stream open");
         for _ in 0..50 {
@@ -62,7 +62,7 @@ fn only_client_requests_keep_a_stream_open() {
                 let shown = cluster.admin(node, Method::GET, "/admin/streams/a", "").await.json();
                 assert_eq!(shown["tail"], 1, "through node {node}: {shown}");
             }
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            sleep_ms(100).await;
         }
         assert_eq!(cluster.owner(1, "/a"), None, "admin requests must not keep the stream open");
     });

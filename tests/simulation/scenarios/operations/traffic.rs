@@ -153,7 +153,7 @@ fn a_dead_node_is_reported_as_missing() {
 fn a_node_remembers_its_counters_for_fifteen_minutes() {
     scenario(async |cluster| {
         cluster.bootstrap(1).await;
-        cluster.wait_ready(1).await?;
+        cluster.wait_until_placeable(1).await?;
         sleep_ms(400_000).await;
         cluster.open_stream("/a").await?;
         sleep_ms(602_000).await;

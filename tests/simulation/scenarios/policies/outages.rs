@@ -93,7 +93,7 @@ fn the_outage_that_a_rehearsal_names_ends_a_probation() {
             .await;
         cluster.stop(2).await;
         for number in 0..12 {
-            cluster.retry(1, Method::POST, &format!("/s/{number}"), "x").await;
+            cluster.follow_retrying(1, Method::POST, &format!("/s/{number}"), "x").await;
         }
         until(|| cluster.parts(1).metadata.view().active_policy().policy == previous).await;
     });

@@ -38,7 +38,7 @@ async fn start(cluster: &mut Cluster, evict_after: u64) -> Result<String> {
     for node in 1..=3 {
         cluster.open_stream_on(node, &format!("/t/{node}")).await?;
     }
-    cluster.read_text(1, "/t/1").await
+    cluster.try_read(1, "/t/1").await
 }
 
 #[test]

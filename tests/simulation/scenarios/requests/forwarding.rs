@@ -170,7 +170,7 @@ fn plain_appends_in_flight_to_an_owner_that_dies_are_not_sent_again() {
         }
         // It waits for the next owner.
         post(cluster, "/s", &[], "Z").await?.expect(204)?;
-        let content = cluster.read_text(ENTRY, "/s").await?;
+        let content = cluster.try_read(ENTRY, "/s").await?;
         ensure!(records.iter().all(|it| content.matches(it).count() <= 1), "{content}");
         ensure!(content.ends_with('Z'), "{content}");
         Ok(())
@@ -190,7 +190,7 @@ fn a_resend_that_finds_its_own_attempt_is_not_reported_as_a_duplicate() {
             cluster.wait_for_crash(OWNER).await;
             ensure!(cluster.metric_sum(&[THIRD], "headwater_stream_duplicates_total").await? == 1.0);
             post(cluster, "/s", &producer("0", "0"), &body).await?.expect(204)?;
-            ensure!(cluster.read_text(THIRD, "/s").await? == format!("first,{body}"));
+            ensure!(cluster.try_read(THIRD, "/s").await? == format!("first,{body}"));
             Ok(())
         });
     }
@@ -269,7 +269,7 @@ fn a_silent_owner_is_given_up() {
         ensure!(is_retryable(&unsent), "{}", unsent.describe());
         cluster.world.heal(&machine(ENTRY), &machine(OWNER));
         cluster.append_with_retry(ENTRY, "/s", "D").await?;
-        let content = cluster.read_text(ENTRY, "/s").await?;
+        let content = cluster.try_read(ENTRY, "/s").await?;
         ensure!(content.replacen('B', "", 1) == "first,AD", "{content}");
         Ok(())
     });

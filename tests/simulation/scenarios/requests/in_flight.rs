@@ -95,7 +95,7 @@ const IDLE_MS: u64 = 200;
 async fn race_with_idle_release(cluster: &Cluster, stream: &str) -> Result<()> {
     let (client, clients) = (&cluster.client(), scale("HEADWATER_CLIENTS", 3, 10) as usize);
     let releases = || cluster.metric_sum(&NODES, "headwater_stream_idle_closes_total");
-    let (before, mut expected) = (releases().await?, cluster.read_text(1, stream).await?);
+    let (before, mut expected) = (releases().await?, cluster.try_read(1, stream).await?);
     for burst in 0..12 {
         try_join_all(NODES.into_iter().cycle().take(clients).map(|node| async move {
             client.append(url(node, stream), "x").await?;

@@ -1,7 +1,7 @@
 //! Every request gets a correct response within its deadline, even while it waits for a quorum, another node
 //! or the store, or while a node starts or stops.
 
-use crate::harness::{Cluster, Response, run, until};
+use crate::harness::{Cluster, Response, run, sleep_ms, until};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
@@ -137,7 +137,7 @@ fn starting_node_asks_clients_to_retry() {
                 break response;
             }
             assert!(started_at.elapsed() < DEADLINE, "{response:?}");
-            tokio::time::sleep(Duration::from_millis(10)).await;
+            sleep_ms(10).await;
         };
         assert_eq!(response.status, StatusCode::SERVICE_UNAVAILABLE);
         assert!(String::from_utf8_lossy(&response.body).contains("starting"), "{response:?}");
@@ -159,8 +159,9 @@ fn foreign_expected_offset_returns_the_tail() {
             cluster.create(1, path).await;
             cluster.append(1, path, "text").await;
         }
-        let tail =
-            async |path| cluster.retry(1, Method::HEAD, path, "").await.headers["stream-next-offset"].clone();
+        let tail = async |path| {
+            cluster.follow_retrying(1, Method::HEAD, path, "").await.headers["stream-next-offset"].clone()
+        };
         let (foreign, own) = (tail("/b").await, tail("/a").await);
         let expecting = ("stream-expected-offset", foreign.to_str().unwrap());
         let refused = cluster.follow_with(1, Method::POST, "/a", &[expecting], "more").await;
@@ -222,7 +223,8 @@ fn interrupted_long_poll_from_now_returns_its_offset() {
         for (owner, end) in [(first, "the stream moves"), (second, "the node stops")] {
             until(|| cluster.owner(owner, "/a") == Some(owner)).await;
             let tail =
-                cluster.retry(owner, Method::HEAD, "/a", "").await.headers["stream-next-offset"].clone();
+                cluster.follow_retrying(owner, Method::HEAD, "/a", "").await.headers["stream-next-offset"]
+                    .clone();
             let frontend = &cluster.parts(owner).frontend;
             let ends = async {
                 until(|| frontend.counters().live_readers == 1).await;
@@ -253,7 +255,8 @@ fn old_long_poll_is_redirected_after_a_transfer() {
         cluster.append(1, "/a", "before").await;
         let owner = cluster.owner(1, "/a").unwrap();
         until(|| cluster.owner(owner, "/a") == Some(owner)).await;
-        let tail = cluster.retry(owner, Method::HEAD, "/a", "").await.headers["stream-next-offset"].clone();
+        let tail = cluster.follow_retrying(owner, Method::HEAD, "/a", "").await.headers["stream-next-offset"]
+            .clone();
         let moves = async {
             until(|| cluster.parts(owner).frontend.counters().live_readers == 1).await;
             tokio::time::sleep(DEADLINE).await;

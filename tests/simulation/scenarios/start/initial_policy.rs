@@ -38,7 +38,7 @@ fn the_policy_places_the_first_stream_after_a_crash_and_yields_to_later_ones() {
         cluster.power_cut(1);
         cluster.flags = FLAGS.into();
         cluster.start(1).await;
-        cluster.ready(2).await;
+        cluster.wait_until_ready(2).await;
         for stream in ["/eu/a", "/eu/b"] {
             cluster.create(1, stream).await;
             cluster.append(1, stream, "x").await;
@@ -109,7 +109,7 @@ fn a_node_joins_without_the_files() {
         cluster.try_start(cluster.config(2)).await?;
         sleep_ms(3_000).await;
         cluster.fail_point(1, "policy.initial.step", "off");
-        cluster.ready(2).await;
+        cluster.wait_until_ready(2).await;
         cluster.start(3).await;
         cluster.create(3, "/a").await;
         Ok(())

@@ -23,7 +23,7 @@ fn a_rolling_restart_with_empty_directories_keeps_the_quorum() {
             cluster.append(1, "/a", "kept").await;
             for node in (1..=count).rev().chain(1..=count) {
                 restart_empty(cluster, node, is_graceful).await?;
-                cluster.ready(node).await;
+                cluster.wait_until_ready(node).await;
             }
             cluster.create(1, "/b").await;
             ensure!(cluster.read(2, "/a").await == "kept");
@@ -37,7 +37,7 @@ fn a_learner_is_ready_even_if_it_expects_more_voters() {
     scenario(async |cluster| {
         cluster.configure(|config| config.voters = if config.node.0 == 1 { 1 } else { 3 });
         cluster.bootstrap(2).await;
-        cluster.ready(2).await;
+        cluster.wait_until_ready(2).await;
         ensure!(cluster.parts(1).metadata.status().voters.len() == 1);
         Ok(())
     });

@@ -346,7 +346,7 @@ fn known_node_restarts_on_a_full_store() {
         cluster.faults.one_in(1, Op::Put, "", Fault::Full);
         cluster.start(1).await;
         assert_eq!(cluster.read(1, "/a").await, "kept");
-        let deleted = cluster.retry(1, http::Method::DELETE, "/a", "").await;
+        let deleted = cluster.follow_retrying(1, http::Method::DELETE, "/a", "").await;
         assert_eq!(deleted.status, http::StatusCode::NO_CONTENT, "{deleted:?}");
         // The same for the next session of a process.
         let session = || cluster.parts(1).metadata.view().session_of(NodeId(1));
@@ -354,7 +354,7 @@ fn known_node_restarts_on_a_full_store() {
         let evicted = cluster.admin(1, http::Method::DELETE, "/admin/nodes/1", "").await;
         assert_eq!(evicted.status, http::StatusCode::OK, "{evicted:?}");
         until(|| session().is_some_and(|second| second != first)).await;
-        let deleted = cluster.retry(1, http::Method::DELETE, "/b", "").await;
+        let deleted = cluster.follow_retrying(1, http::Method::DELETE, "/b", "").await;
         assert_eq!(deleted.status, http::StatusCode::NO_CONTENT, "{deleted:?}");
         // A new node has never verified the store.
         let why = refused(&mut cluster, 2).await;

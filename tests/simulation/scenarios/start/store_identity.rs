@@ -213,7 +213,7 @@ fn a_node_with_a_full_store_starts_only_if_its_peers_have_one_too() {
         sleep_ms(10_000).await;
         ensure!(cluster.api(3).ready().await.is_err(), "it may be a copy on a full disk");
         cluster.faults.one_in(1, Op::Put, "", Fault::Full);
-        cluster.ready(3).await;
+        cluster.wait_until_ready(3).await;
         Ok(())
     });
 }

@@ -144,7 +144,7 @@ fn a_single_node_repairs_itself_although_its_snapshot_is_ahead_of_the_archive() 
         ensure!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
         for number in 0..60 {
             ensure!(
-                cluster.retry(1, Method::HEAD, &name(number), "").await.status == 200,
+                cluster.follow_retrying(1, Method::HEAD, &name(number), "").await.status == 200,
                 "{number} is lost"
             );
         }
@@ -274,7 +274,10 @@ fn a_power_cut_at_any_flush_of_the_engine_needs_no_repair() {
             ensure!(engine(cluster, 1)? == first, "the engine was replaced");
         }
         for name in created {
-            ensure!(cluster.retry(1, Method::HEAD, &name, "").await.status == 200, "{name} is lost");
+            ensure!(
+                cluster.follow_retrying(1, Method::HEAD, &name, "").await.status == 200,
+                "{name} is lost"
+            );
         }
         Ok(())
     });

@@ -1,7 +1,7 @@
 //! Store faults: outages, stale listings, denied writes and lost objects. Afterwards the store matches the
 //! metadata.
 
-use crate::harness::{CLIENT_PORT, Cluster, Writer, run, seconds, until};
+use crate::harness::{CLIENT_PORT, Cluster, Writer, run, seconds, sleep_ms, until};
 use futures_util::StreamExt;
 use headwater_metadata::{
     Answer, Command, CreateStream, Expiry, NodeId, ObjectKey, Outcome, Position, Run, Session, SessionState,
@@ -56,7 +56,7 @@ async fn write(cluster: &Cluster, writers: &mut [Writer], time: Duration) -> usi
                 assert!(unknown || response.headers.contains_key("retry-after"), "{response:?}");
                 refused += 1;
             }
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            sleep_ms(100).await;
         }
         refused as usize
     });
@@ -140,7 +140,7 @@ fn store_outage_moves_no_stream() {
             let cluster = &cluster;
             async move {
                 while writer.append(cluster, 1 + at as u64 % 3).await.status != StatusCode::NO_CONTENT {
-                    tokio::time::sleep(Duration::from_millis(10)).await;
+                    sleep_ms(10).await;
                 }
             }
         });
@@ -249,7 +249,7 @@ fn deleted_source_and_fork_leave_no_data() {
             cluster.append(2, &fork, "last words of the fork").await;
             assert!(!objects_with(&cluster, "words").await.is_empty());
             for path in order {
-                let deleted = cluster.retry(1, Method::DELETE, &name(path), "").await;
+                let deleted = cluster.follow_retrying(1, Method::DELETE, &name(path), "").await;
                 assert_eq!(deleted.status, StatusCode::NO_CONTENT, "{deleted:?}");
             }
             let mut left = Vec::new();
@@ -363,7 +363,7 @@ fn deleted_data_in_shared_objects_is_freed() {
         until(all_committed).await;
         assert!(stored().await > 6 * 600_000);
         for number in 0..6 {
-            cluster.retry(1, Method::DELETE, &format!("/bulk/{number}"), "").await;
+            cluster.follow_retrying(1, Method::DELETE, &format!("/bulk/{number}"), "").await;
         }
         let mut left = 0;
         for _ in 0..30 {
@@ -381,7 +381,7 @@ fn deleted_data_in_shared_objects_is_freed() {
         for writer in &mut kept {
             let mut response = writer.append(&cluster, 1).await;
             while response.status == StatusCode::SERVICE_UNAVAILABLE {
-                tokio::time::sleep(Duration::from_millis(100)).await;
+                sleep_ms(100).await;
                 response = writer.append(&cluster, 1).await;
             }
             assert_eq!(response.status, StatusCode::NO_CONTENT, "{response:?}");
@@ -415,7 +415,7 @@ impl DamagedWal {
         for _ in 0..3 {
             cluster.append(other, "/a", "a rare word").await;
         }
-        let read = cluster.retry(other, Method::GET, "/a?offset=-1", "").await;
+        let read = cluster.follow_retrying(other, Method::GET, "/a?offset=-1", "").await;
         let end = read.headers["stream-next-offset"].to_str().unwrap().to_owned();
         let text = String::from_utf8(read.body.to_vec()).unwrap();
         cluster.world.kill(&format!("n{owner}"));
@@ -519,10 +519,10 @@ fn damaged_wal_is_kept_until_the_loss_is_accepted() {
         // An offset in the lost range stays invalid, however much is appended afterwards.
         let new = "other words, and more of them than there were ".repeat(2);
         cluster.append(other, "/a", &new).await;
-        let lost = cluster.retry(other, Method::GET, &format!("/a?offset={end}"), "").await;
+        let lost = cluster.follow_retrying(other, Method::GET, &format!("/a?offset={end}"), "").await;
         assert_eq!((lost.status, &lost.json()["code"]), (StatusCode::GONE, &"lost".into()), "{lost:?}");
         let gap = lost.headers["headwater-earliest-offset"].to_str().unwrap();
-        let rest = cluster.retry(other, Method::GET, &format!("/a?offset={gap}"), "").await;
+        let rest = cluster.follow_retrying(other, Method::GET, &format!("/a?offset={gap}"), "").await;
         assert_eq!(rest.body, new);
         tokio::time::sleep(Duration::from_secs(120)).await;
         assert_eq!(logs().await, 1, "an unreadable object may be a seal and must stay");
@@ -549,7 +549,7 @@ fn recovery_tolerates_stale_and_failing_listings() {
         until(|| cluster.parts(other).metadata.view().retired(dead).is_some_and(|ended| ended.recovered))
             .await;
         while writer.append(&cluster, other).await.status != StatusCode::NO_CONTENT {
-            tokio::time::sleep(Duration::from_millis(10)).await;
+            sleep_ms(10).await;
         }
         writer.verify(&cluster, other).await;
     });
@@ -593,7 +593,7 @@ fn node_that_alone_cannot_write_loses_its_streams() {
         let started_at = tokio::time::Instant::now();
         while writer.append(&cluster, other).await.status != StatusCode::NO_CONTENT {
             assert!(started_at.elapsed() < Duration::from_secs(60), "the stream did not fail over");
-            tokio::time::sleep(Duration::from_millis(200)).await;
+            sleep_ms(200).await;
         }
         assert_ne!(cluster.owner(other, "/s"), Some(owner));
         // While the fault lasts, the node has no session and reports why.
@@ -647,7 +647,7 @@ fn a_node_that_alone_cannot_write_is_evicted_in_any_cluster() {
             let started_at = tokio::time::Instant::now();
             while writer.append(&cluster, other).await.status != StatusCode::NO_CONTENT {
                 assert!(started_at.elapsed() < Duration::from_secs(40), "no failover: {case}");
-                tokio::time::sleep(Duration::from_millis(200)).await;
+                sleep_ms(200).await;
             }
             writer.verify(&cluster, other).await;
         });
@@ -672,7 +672,7 @@ fn unreadable_object_causes_no_eviction() {
         for _ in 0..60 {
             let read = cluster.request(owner, Method::GET, "/s?offset=-1", "").await;
             assert_eq!(read.status, StatusCode::SERVICE_UNAVAILABLE, "{read:?}");
-            tokio::time::sleep(Duration::from_millis(500)).await;
+            sleep_ms(500).await;
         }
         assert_eq!((evictions(&cluster), epochs(&cluster, &["/s".to_owned()])), (0, before));
         cluster.faults_of(owner).clear();

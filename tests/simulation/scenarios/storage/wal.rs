@@ -121,7 +121,7 @@ fn finalizing_switches_the_format_of_a_running_wal() {
         }
         cluster.kill(1);
         cluster.restart(1).await?;
-        let content = cluster.read_text(1, "/a").await?;
+        let content = cluster.try_read(1, "/a").await?;
         ensure!(content == "oldnew", "{content}");
         Ok(())
     });

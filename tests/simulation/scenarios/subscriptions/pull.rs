@@ -1,6 +1,6 @@
 //! Wake events for pull workers.
 
-use crate::harness::{Cluster, run};
+use crate::harness::{Cluster, run, sleep_ms};
 use futures_util::future::join_all;
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ async fn subscribed(seed: u64) -> Cluster {
     cluster.start(1).await;
     cluster.create(1, "/wake").await;
     let spec = r#"{ "type": "pull-wake", "pattern": "jobs/*", "wake_stream": "wake" }"#;
-    let created = cluster.retry(1, Method::PUT, "/__ds/subscriptions/s", spec).await;
+    let created = cluster.follow_retrying(1, Method::PUT, "/__ds/subscriptions/s", spec).await;
     assert_eq!(created.status, StatusCode::CREATED, "{created:?}");
     cluster
 }
@@ -29,7 +29,7 @@ async fn wait_for_generations(cluster: &Cluster, expected: &[u64]) {
         if generations(cluster).await == expected {
             return;
         }
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        sleep_ms(100).await;
     }
     panic!("{:?}, not {expected:?}", generations(cluster).await);
 }
@@ -84,7 +84,8 @@ fn many_subscriptions_are_woken_without_delay() {
         let cluster = &cluster;
         let subscribed = (0..MANY).map(|number| async move {
             let spec = r#"{ "type": "pull-wake", "streams": ["job"], "wake_stream": "wake" }"#;
-            let created = cluster.retry(1, Method::PUT, &format!("/__ds/subscriptions/{number}"), spec).await;
+            let created =
+                cluster.follow_retrying(1, Method::PUT, &format!("/__ds/subscriptions/{number}"), spec).await;
             assert_eq!(created.status, StatusCode::CREATED, "{created:?}");
         });
         join_all(subscribed).await;

@@ -215,7 +215,7 @@ async fn random_history(cluster: &mut Cluster, mut model: Model, seed: u64) -> R
                 sleep_ms(random.below(6_000)).await;
                 cluster.rejoin(victim);
                 for node in NODES {
-                    cluster.wait_ready(node).await?;
+                    cluster.wait_until_placeable(node).await?;
                 }
             }
         }

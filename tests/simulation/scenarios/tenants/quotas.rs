@@ -26,7 +26,7 @@ async fn expect_recount(cluster: &Cluster, shared: [u64; 2], step: &str) -> Resu
     for (prefix, shared) in ["/t/a/", "/t/b/"].into_iter().zip(shared) {
         let (streams, mut bytes) = (cluster.api(1).streams(prefix).await?, 0);
         for stream in &streams {
-            bytes += cluster.read_text(1, stream["name"].as_str().context("no name")?).await?.len() as u64;
+            bytes += cluster.try_read(1, stream["name"].as_str().context("no name")?).await?.len() as u64;
         }
         expected.push(
             json!({ "prefix": prefix, "streams": streams.len(), "bytes": bytes - shared, "quota": null }),
@@ -168,7 +168,7 @@ fn writers_on_all_nodes_overshoot_by_less_than_five_seconds() {
         append(cluster, 1, "/t/b/1", RECORD).await?.expect(204)?;
         let mut stored = 0;
         for node in NODES {
-            stored += cluster.read_text(1, &format!("/t/a/{node}")).await?.matches('x').count();
+            stored += cluster.try_read(1, &format!("/t/a/{node}")).await?.matches('x').count();
         }
         ensure!(stored == written, "{stored} of {written} bytes are readable");
         client.post(url(1, "/t/a/2")).header("stream-closed", "true").follow().await?.expect(204)?;
@@ -230,7 +230,7 @@ fn retention_frees_a_full_quota_without_splitting_an_append() {
             create.header("headwater-retain-bytes", &retained).create().await?;
             fill_with_one_run(cluster, "/t/a", size).await?;
             sleep_ms(6_000).await;
-            ensure!(cluster.read_text(1, "/t/a").await? == letters("ef", size));
+            ensure!(cluster.try_read(1, "/t/a").await? == letters("ef", size));
             append(cluster, 1, "/t/a", size).await?.expect(204)?;
             Ok(())
         });
@@ -284,7 +284,7 @@ fn workers_are_woken_at_the_limit() {
         for node in [1, 2] {
             append(cluster, node, &format!("/t/{node}"), 1).await?.expect(204)?;
             sleep_ms(900).await;
-            let events = cluster.read_text(1, "/t/wake").await?;
+            let events = cluster.try_read(1, "/t/wake").await?;
             ensure!(events.contains(&format!("on-{node}")), "{events}");
         }
         Ok(())

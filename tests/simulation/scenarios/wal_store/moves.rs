@@ -68,7 +68,7 @@ fn a_successor_without_the_flag_fences_a_paused_owner() {
         let response = client.post(url(3, "/s")).content_type(BINARY).body("stale").send().await?;
         ensure!(response.status == 503, "{}", response.describe());
         cluster.rejoin(3);
-        cluster.wait_ready(3).await?;
+        cluster.wait_until_placeable(3).await?;
         cluster.expect_content("/s", "first,second,third").await
     });
 }
@@ -110,7 +110,7 @@ fn a_session_serves_only_once_its_location_is_archived() {
         let first = session_of(cluster, 3)?;
         cluster.parts(1).metadata.propose(Command::Evict { session: first, silent: false }).await?;
         cluster.faults.clear();
-        cluster.wait_ready(3).await?;
+        cluster.wait_until_placeable(3).await?;
         ensure!(session_of(cluster, 3)? != first);
         cluster.open_stream_on(3, "/s").await
     });

@@ -46,7 +46,7 @@ fn a_node_that_loses_either_store_alone_is_evicted() {
             response.expect(if is_main { 204 } else { 503 })?;
             until(|| cluster.parts(1).metadata.view().retired(session).is_some_and(|it| it.recovered)).await;
             cluster.append_with_retry(1, "/s", "third").await?;
-            let content = cluster.read_text(1, "/s").await?;
+            let content = cluster.try_read(1, "/s").await?;
             ensure!(content == if is_main { "first,second,third" } else { "first,third" }, "{content}");
             Ok(())
         });

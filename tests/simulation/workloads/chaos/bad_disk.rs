@@ -1,12 +1,11 @@
 //! Damages the engine of one node under load.
 
 use super::{NODES, Simulation};
-use crate::harness::{client_url, machine};
+use crate::harness::{machine, sleep_ms, url};
 use anyhow::{Context, Result, ensure};
 use futures_util::future::join_all;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
-use std::time::Duration;
 
 impl Simulation {
     /// Returns the names of idle streams, each of which contains its name.
@@ -24,7 +23,7 @@ impl Simulation {
             true => self.cluster.world.disk(&machine(node)).fail_reads("snapshots"),
             false => self.flip_bits(node),
         }
-        tokio::time::sleep(Duration::from_millis(500 + self.random.below(2_000))).await;
+        sleep_ms(500 + self.random.below(2_000)).await;
         self.cluster.power_cut(node);
         if !has_read_errors {
             // The start must find the damage, or the node could stop during the final checks.
@@ -91,11 +90,11 @@ impl Simulation {
     async fn create_batch(&self, node: u64, batch: u32) -> Vec<String> {
         let create = async |number| {
             let name = format!("/ballast/{number}/{batch}");
-            let request = self.client.put(client_url(node) + &name).body(name.clone());
+            let request = self.client.put(url(node, &name)).body(name.clone());
             request.send().await.is_ok_and(|response| response.status == 201).then_some(name)
         };
         let created = join_all((0..8).map(create)).await;
-        tokio::time::sleep(Duration::from_millis(600)).await;
+        sleep_ms(600).await;
         created.into_iter().flatten().collect()
     }
 

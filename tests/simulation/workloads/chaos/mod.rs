@@ -5,7 +5,7 @@
 
 mod bad_disk;
 
-use crate::harness::{Cluster, Wal, admin_url, client_url, machine, run_isolated};
+use crate::harness::{Cluster, NODES, Wal, admin_url, client_url, machine, run_isolated, sleep_ms};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use headwater_env::sim::Offsets;
 use headwater_harness::chaos::Random;
@@ -18,7 +18,6 @@ use headwater_store::testing::{Fault as StoreFault, Gate, Op};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const NODES: [u64; 3] = [1, 2, 3];
 /// Faults per run.
 const ROUNDS: u64 = 8;
 
@@ -193,7 +192,7 @@ impl Simulation {
         self.cluster.world.record(format_args!("fault {description}"), &[]);
         if overlap {
             self.inject_store_errors();
-            tokio::time::sleep(Duration::from_millis(200)).await;
+            sleep_ms(200).await;
         }
         self.inject(fault, node, load).await?;
         tokio::time::sleep(duration).await;

@@ -2,7 +2,7 @@
 
 mod oracle;
 
-use crate::harness::{Cluster, client_url, machine};
+use crate::harness::{Cluster, NODES, client_url, machine, sleep_ms};
 use crate::workloads::chaos::{Options, Report, report_of, set_evict_after};
 use anyhow::{Context, Result, bail, ensure};
 use headwater_harness::Client;
@@ -15,9 +15,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-const NODES: [u64; 3] = [1, 2, 3];
 const KINDS: [&str; 2] = ["gpu", "cpu"];
 const STREAMS: [&str; 9] =
     ["/a/1/x", "/a/1/y", "/a/1/z", "/a/12/x", "/a/12/y", "/b/1", "/b/1/x", "/b/2/x", "/free"];
@@ -111,7 +110,7 @@ impl Simulation {
         // A transfer that was pending, or a node that was not ready, takes another attempt.
         for _ in 0..5 {
             self.cluster.admin(1, Method::POST, "/admin/rebalance", "{}").await;
-            sleep(Duration::from_millis(700)).await;
+            sleep_ms(700).await;
             split = oracle::split_group(&self.cluster.parts(1).metadata.view());
             if split.is_none() {
                 return Ok(());
@@ -125,7 +124,7 @@ impl Simulation {
         let metadata = &self.cluster.parts(1).metadata;
         let all_accept = async {
             while metadata.view().choices().len() < NODES.len() {
-                sleep(Duration::from_millis(100)).await;
+                sleep_ms(100).await;
             }
         };
         timeout(RETURN_TIMEOUT, all_accept).await.context("a node does not accept streams again")
@@ -147,15 +146,15 @@ impl Simulation {
         }
         for _ in 0..self.random.below(3) {
             self.change_constraints().await?;
-            sleep(Duration::from_millis(self.random.below(500))).await;
+            sleep_ms(self.random.below(500)).await;
         }
-        sleep(Duration::from_millis(self.random.below(2_500))).await;
+        sleep_ms(self.random.below(2_500)).await;
         if is_down {
             self.cluster.start(node).await;
             self.observe(node);
         }
         self.set_node(node, None, Some(false)).await?;
-        sleep(Duration::from_millis(self.random.below(1_000))).await;
+        sleep_ms(self.random.below(1_000)).await;
         Ok(())
     }
 
@@ -218,7 +217,7 @@ impl Simulation {
                 self.oracle.lock().unwrap().observe(&metadata.view(), &metadata.view());
                 return Ok(());
             }
-            sleep(Duration::from_millis(200)).await;
+            sleep_ms(200).await;
         }
         bail!("timed out proposing a command")
     }
@@ -248,7 +247,7 @@ impl Simulation {
 async fn write(client: Client, stream: &'static str, mut random: Random, acknowledged: Acknowledged) {
     for number in 0..u64::MAX {
         let longest = if random.below(4) == 0 { 4_000 } else { 400 };
-        sleep(Duration::from_millis(random.below(longest))).await;
+        sleep_ms(random.below(longest)).await;
         let (url, record) = (client_url(1 + random.below(3)) + stream, format!("<{number}>\n"));
         let response = client.post(url).content_type("text/plain").body(record.clone()).follow().await;
         if response.is_ok_and(|response| response.status == 204) {

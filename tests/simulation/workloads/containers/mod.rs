@@ -7,7 +7,7 @@
 mod progress;
 
 use super::chaos::{Options, Report, report_of};
-use crate::harness::{Cluster, Container, Damage, Wal, Writer, client_url, machine};
+use crate::harness::{Cluster, Container, Damage, Wal, Writer, client_url, machine, sleep_ms};
 use anyhow::{Result, bail, ensure};
 use headwater_harness::chaos::Random;
 use headwater_harness::load::{Load, Shape};
@@ -100,7 +100,7 @@ impl Platform {
     }
 
     async fn pause(&mut self, max_ms: u64) {
-        sleep(Duration::from_millis(self.random.below(max_ms))).await;
+        sleep_ms(self.random.below(max_ms)).await;
     }
 
     /// Mostly with an empty disk, and otherwise with whatever the host's last container has left.

@@ -11,7 +11,7 @@
 mod writer;
 
 use super::chaos::{Options, Report, report_of, set_evict_after, wal_of};
-use crate::harness::{Cluster, Ending, Reader, Wal, machine};
+use crate::harness::{Cluster, Ending, NODES, Reader, Wal, machine, sleep_ms};
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::future::try_join_all;
 use headwater_env::sim::Offsets;
@@ -24,7 +24,6 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use writer::{Fate, Reply};
 
-const NODES: [u64; 3] = [1, 2, 3];
 const LIMIT: Duration = Duration::from_secs(5);
 /// Faults per run.
 const ROUNDS: u64 = 3;
@@ -141,7 +140,7 @@ impl Writers {
                 .await
                 .with_context(|| format!("the writer of /{lane}/{number}"))?;
             self.all.borrow_mut().push((reply, reader));
-            sleep(Duration::from_millis(random.below(2_000))).await;
+            sleep_ms(random.below(2_000)).await;
             if self.is_done.get() {
                 break;
             }
@@ -157,7 +156,7 @@ async fn inject_faults(seed: u64, cluster: &mut Cluster, random: &mut Random) ->
         let max_skew_ms = MAX_SKEW.as_millis() as u64;
         let wall_ms = i64::try_from(random.below(2 * max_skew_ms))? - i64::try_from(max_skew_ms)?;
         cluster.world.set_offsets(&skewed, Offsets { wall_ms, ..Offsets::default() });
-        sleep(Duration::from_millis(1_000 + random.below(3_000))).await;
+        sleep_ms(1_000 + random.below(3_000)).await;
 
         let fault = FAULTS[random.below(FAULTS.len() as u64) as usize];
         let node = 1 + random.below(3);

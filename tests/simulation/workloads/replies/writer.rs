@@ -1,7 +1,7 @@
 //! The writer of one reply. It retries each request on the nodes in turn, until the request succeeds.
 
 use super::{LIMIT, NODES};
-use crate::harness::client_url;
+use crate::harness::{client_url, sleep_ms};
 use anyhow::{Result, bail, ensure};
 use headwater_harness::chaos::Random;
 use headwater_harness::{Client, Response};
@@ -87,7 +87,7 @@ impl Reply {
     async fn write_while(&mut self, random: &mut Random, has_more: impl Fn() -> bool) -> Result<()> {
         let mut is_in_tool_call = random.below(3) == 0;
         while has_more() {
-            sleep(Duration::from_millis(1 + random.below(MAX_PAUSE_MS))).await;
+            sleep_ms(1 + random.below(MAX_PAUSE_MS)).await;
             let sent = Instant::now();
             if is_in_tool_call {
                 self.send("POST", "/__ds/renew", &[], "").await?;
