@@ -19,7 +19,8 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 pub const LAST_RESORT_DELAY: Duration = Duration::from_secs(60);
 /// The remedy for a quorum that cannot return.
 pub const LAST_RESORT: &str = "If half or more of the voters are gone for good with their data directories, stop the \
-    remaining nodes and run `headwater restore`, which loses nothing acknowledged";
+    remaining nodes and run `headwater restore`, which loses nothing acknowledged (with Helm, see \
+    docs/kubernetes.md#restore)";
 
 /// What this member knows about the quorum. All times are monotonic.
 #[derive(Default)]

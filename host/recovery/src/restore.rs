@@ -100,6 +100,16 @@ impl Restore {
         Ok(Restore { env, store, options, previous, state, wals, allows_missing_wals: false })
     }
 
+    /// The nodes of the old cluster that respond, with their addresses. A restore would fence them.
+    pub async fn survivors(&self) -> Result<Vec<(NodeId, String)>> {
+        let Some(generation) = self.previous else { return Ok(Vec::new()) };
+        let peers = self.store.scoped_to(generation.cluster).peers().await?;
+        let probes = probe_peers(&self.env, generation, &self.options.secret, &peers).await;
+
+        let responding = peers.into_iter().zip(probes).filter(|(_, probe)| *probe != PeerProbe::Absent);
+        Ok(responding.map(|(peer, _)| peer).collect())
+    }
+
     /// Declares that the cluster went on after this store was copied. As with a backup, the offsets that it issued
     /// later will be rejected instead of being issued again.
     pub fn treat_as_older_copy(&mut self) {
@@ -264,6 +274,19 @@ async fn open_unused(env: &Env, options: &RestoreOptions) -> Result<DataDir> {
     Ok(dir)
 }
 
+async fn probe_peers(
+    env: &Env,
+    generation: Generation,
+    secret: &[u8],
+    peers: &[(NodeId, String)],
+) -> Vec<PeerProbe> {
+    let mut probes = Vec::new();
+    for (_, address) in peers {
+        probes.push(probe_peer(env, ClusterId(generation.cluster), secret, address));
+    }
+    join_all(probes).await
+}
+
 /// Guards against replacing a working cluster by mistake. Safety does not depend on it.
 async fn check_no_quorum(env: &Env, store: &Store, generation: Generation, secret: &[u8]) -> Result<()> {
     if archive_of(store, generation).is_superseded().await? {
@@ -273,12 +296,7 @@ async fn check_no_quorum(env: &Env, store: &Store, generation: Generation, secre
     let peers = store.scoped_to(generation.cluster).peers().await?;
     let deadline = env.clock.monotonic() + ELECTION_TIMEOUT;
     loop {
-        let mut probes = Vec::new();
-        for (_, address) in &peers {
-            probes.push(probe_peer(env, ClusterId(generation.cluster), secret, address));
-        }
-        let probes = join_all(probes).await;
-
+        let probes = probe_peers(env, generation, secret, &peers).await;
         for ((node, address), probe) in peers.iter().zip(&probes) {
             match probe {
                 PeerProbe::Quorum => bail!(

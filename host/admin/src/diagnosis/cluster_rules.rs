@@ -122,7 +122,8 @@ fn quorum_lost(evidence: &Evidence<'_>) -> Option<ClusterProblem> {
              cannot vote"
         );
         let remedy = format!(
-            "stop all nodes and run `headwater restore`, unless you can start {lost} with the original data directory"
+            "stop all nodes and run `headwater restore` (with Helm, see docs/kubernetes.md#restore), unless you can \
+             start {lost} with the original data directory"
         );
         return Some(problem(None, error("quorum_lost", message, remedy)));
     }

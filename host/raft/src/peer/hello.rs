@@ -168,7 +168,10 @@ impl Round {
         }
         // A node that did not respond may be the leader.
         let restore = match self.missed.is_none() && self.rejected.is_none() {
-            true => " If a majority of their data directories is lost, run `headwater restore`",
+            true => {
+                " If a majority of their data directories is lost, run `headwater restore` (with Helm, see \
+                 docs/kubernetes.md#restore)"
+            }
             false => "",
         };
         let leaderless = (!self.reached.is_empty()).then(|| {
