@@ -6,7 +6,7 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# Pod N is node N. Run `headwater remove N` before you lower this.
+# Pod N is node N. Run `headwater remove N` before you lower this, and `headwater readmit N` before pod N returns.
 replicas: 3
 
 store:
@@ -87,6 +87,12 @@ persistence:
   # docs/kubernetes.md.
   size: ""
   storageClassName: ""
+
+# Only for `helm template`: an install or upgrade rejects these. See "Restore" in docs/kubernetes.md.
+restore:
+  enabled: false
+  # Further flags of `headwater restore`, such as --dry-run.
+  extraArgs: []
 
 # A node sizes its caches from the memory limit.
 resources:

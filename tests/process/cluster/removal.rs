@@ -34,3 +34,19 @@ fn removed_nodes_return_only_when_readmitted() {
         third.start().await
     });
 }
+
+/// A StatefulSet restarts a removed pod until it is scaled in, and keeps its volume.
+#[test]
+fn a_removed_node_returns_with_its_old_directory() {
+    run(async {
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
+        let [first, third] = [1, 3].map(|id| cluster.node(id));
+        first.command(&["remove", "3"]).await?;
+        expect_removed(third).await?;
+
+        third.spawn()?;
+        expect_removed(third).await?;
+        first.command(&["readmit", "3"]).await?;
+        third.start().await
+    });
+}

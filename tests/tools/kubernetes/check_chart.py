@@ -121,7 +121,7 @@ def upgrade_without_helm(release: Release, previous: Path) -> None:
     manifest = release.plane.directory / "manifest.yaml"
     for chart in (previous, CHART):
         values = "--set=image.repository=registry.example/headwater,store.url=s3://headwater/cluster"
-        manifest.write_text(release.helm("template", "headwater", str(chart), values))
+        manifest.write_text(release.helm("template", "headwater", str(chart), "--skip-tests", values))
         release.kubectl("apply", "--filename", str(manifest))
         release.settle()
         expect(release.template_size(), "10Gi")

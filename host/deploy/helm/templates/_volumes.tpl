@@ -66,3 +66,13 @@ kubectl --namespace {{ (first .).Release.Namespace }} patch pvc {{ join " " $sma
 {{- end }}
 {{- $size }}
 {{- end }}
+
+{{- define "headwater.claimSpec" -}}
+accessModes: [ReadWriteOnce]
+{{- with .Values.persistence.storageClassName }}
+storageClassName: {{ quote . }}
+{{- end }}
+resources:
+  requests:
+    storage: {{ include "headwater.volumeSize" . }}
+{{- end }}

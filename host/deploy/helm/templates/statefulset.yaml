@@ -1,7 +1,6 @@
 {{- $host := printf "$(POD_NAME).%s" (include "headwater.domain" .) }}
 {{- /* With --reuse-values, the values of an older chart lack these. */}}
 {{- $walStore := .Values.walStore | default dict }}
-{{- $postgres := .Values.postgres | default dict }}
 {{- $policy := .Values.initialPolicy | default dict }}
 {{- range $name, $url := dict "store" .Values.store.url "walStore" ($walStore.url | default "") }}
 {{- if hasPrefix "postgres" $url }}
@@ -44,58 +43,16 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
-      # The variables of a Service named headwater, such as HEADWATER_PORT, would be taken for flags.
-      enableServiceLinks: false
-      automountServiceAccountToken: false
+      {{- include "headwater.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
-      {{- range $key, $value := pick .Values "serviceAccountName" "nodeSelector" "tolerations" "topologySpreadConstraints" "affinity" }}
-      {{- if $value }}
-      {{- dict $key $value | toYaml | nindent 6 }}
-      {{- end }}
-      {{- end }}
-      {{- if not .Values.topologySpreadConstraints }}
-      topologySpreadConstraints:
-        - topologyKey: topology.kubernetes.io/zone
-          maxSkew: 1
-          whenUnsatisfiable: {{ eq (toString .Values.zoneSpread) "required" | ternary "DoNotSchedule" "ScheduleAnyway" }}
-          labelSelector:
-            matchLabels:
-              {{- include "headwater.selector" . | nindent 14 }}
-      {{- end }}
-      {{- if not .Values.affinity }}
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    {{- include "headwater.selector" . | nindent 20 }}
-      {{- end }}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- include "headwater.nodePlacement" . | nindent 6 }}
       containers:
         - name: headwater
-          image: "{{ required "set image.repository to your build of host/deploy/Containerfile" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "headwater.container" . | nindent 10 }}
           args:
             - serve
             - --node-id=$(POD_INDEX)
-            - --data=/var/lib/headwater/data
-            - {{ print "--store=" (required "set store.url, for example to s3://bucket/prefix" .Values.store.url) | quote }}
-            {{- with $walStore.url }}
-            - {{ print "--wal-store=" . | quote }}
-            {{- end }}
+            {{- include "headwater.nodeArgs" . | nindent 12 }}
             - --listen=0.0.0.0:4437
             - --advertise={{ $scheme }}://{{ $host }}:4437
             - --admin=0.0.0.0:4537
@@ -103,7 +60,6 @@ spec:
             - --advertise-peer={{ $host }}:4637
             - --routing={{ .Values.routing }}
             - --auth={{ .Values.auth }}
-            - --cluster-secret-file=/etc/headwater/secrets/cluster-secret
             - --admin-token-file=/etc/headwater/secrets/admin-token
             {{- if .Values.serviceMonitor.enabled }}
             - --admin-read-token-file=/etc/headwater/secrets/admin-read-token
@@ -111,12 +67,6 @@ spec:
             {{- if .Values.tls.enabled }}
             - --tls-cert=/etc/headwater/tls/tls.crt
             - --tls-key=/etc/headwater/tls/tls.key
-            {{- end }}
-            {{- if .Values.peerTls.enabled }}
-            - --peer-tls={{ .Values.peerTls.mode }}
-            - --peer-tls-cert=/etc/headwater/peer-tls/tls.crt
-            - --peer-tls-key=/etc/headwater/peer-tls/tls.key
-            - --peer-tls-ca=/etc/headwater/peer-tls/ca.crt
             {{- end }}
             {{- if eq (include "headwater.zoneSource" .) "chart" }}
             - --label=zone=$(POD_ZONE)
@@ -131,37 +81,7 @@ spec:
             {{- range .Values.extraArgs }}
             - {{ quote . }}
             {{- end }}
-          env:
-            - name: POD_NAME
-              valueFrom:
-                fieldRef: { fieldPath: metadata.name }
-            - name: POD_INDEX
-              valueFrom:
-                fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
-            # Empty unless Kubernetes copies the machine's zone to the pod.
-            - name: POD_ZONE
-              valueFrom:
-                fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
-            # For `headwater backup` and `verify` in this pod, whose root is read-only.
-            - { name: TMPDIR, value: /var/lib/headwater }
-            {{- if $postgres.passwordSecretName }}
-            - { name: PGPASSFILE, value: /etc/headwater/postgres-password/password }
-            {{- end }}
-            {{- if $postgres.caSecretName }}
-            - { name: PGSSLROOTCERT, value: /etc/headwater/postgres-ca/ca.crt }
-            {{- end }}
-            {{- with .Values.extraEnv }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
-          {{- with list .Values.store.secretName $walStore.secretName | compact | uniq }}
-          envFrom:
-            {{- range . }}
-            - secretRef: { name: {{ quote . }} }
-              {{- if ne . $.Values.store.secretName }}
-              prefix: HEADWATER_WAL_
-              {{- end }}
-            {{- end }}
-          {{- end }}
+          {{- include "headwater.nodeEnv" . | nindent 10 }}
           ports:
             - { name: client, containerPort: 4437 }
             - { name: admin, containerPort: 4537 }
@@ -191,65 +111,20 @@ spec:
             failureThreshold: 2
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
           # Without subPath, so that renewed certificates appear in the pod.
           volumeMounts:
-            - { name: data, mountPath: /var/lib/headwater }
-            - { name: secrets, mountPath: /etc/headwater/secrets, readOnly: true }
-            {{- if .Values.tls.enabled }}
-            - { name: tls, mountPath: /etc/headwater/tls, readOnly: true }
-            {{- end }}
-            {{- if .Values.peerTls.enabled }}
-            - { name: peer-tls, mountPath: /etc/headwater/peer-tls, readOnly: true }
-            {{- end }}
-            {{- if $postgres.passwordSecretName }}
-            - { name: postgres-password, mountPath: /etc/headwater/postgres-password, readOnly: true }
-            {{- end }}
-            {{- if $postgres.caSecretName }}
-            - { name: postgres-ca, mountPath: /etc/headwater/postgres-ca, readOnly: true }
-            {{- end }}
+            {{- include "headwater.nodeMounts" . | nindent 12 }}
             {{- if $policy.config }}
             - { name: initial-policy, mountPath: /etc/headwater/initial-policy, readOnly: true }
             {{- end }}
-            {{- with .Values.extraVolumeMounts }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
       volumes:
-        {{- $secrets := list "secrets" .Values.secretName "cluster-secret" "admin-token" }}
-        {{- if .Values.serviceMonitor.enabled }}
-        {{- $secrets = append $secrets "admin-read-token" }}
-        {{- end }}
-        {{- include "headwater.secretVolume" $secrets | nindent 8 }}
-        {{- if .Values.tls.enabled }}
-        {{- include "headwater.secretVolume" (list "tls" (.Values.tls.secretName | default .Values.secretName) "tls.crt" "tls.key") | nindent 8 }}
-        {{- end }}
-        {{- if .Values.peerTls.enabled }}
-        {{- include "headwater.secretVolume" (list "peer-tls" (.Values.peerTls.secretName | default .Values.secretName) "tls.crt" "tls.key" "ca.crt") | nindent 8 }}
-        {{- end }}
-        {{- with $postgres.passwordSecretName }}
-        {{- include "headwater.secretVolume" (list "postgres-password" . "password") | nindent 8 }}
-        {{- end }}
-        {{- with $postgres.caSecretName }}
-        {{- include "headwater.secretVolume" (list "postgres-ca" . "ca.crt") | nindent 8 }}
-        {{- end }}
+        {{- include "headwater.nodeVolumes" . | nindent 8 }}
         {{- if $policy.config }}
         - name: initial-policy
           configMap: { name: {{ include "headwater.name" . }}-initial-policy }
-        {{- end }}
-        {{- with .Values.extraVolumes }}
-        {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data
       spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .Values.persistence.storageClassName }}
-        storageClassName: {{ quote . }}
-        {{- end }}
-        resources:
-          requests:
-            storage: {{ include "headwater.volumeSize" . }}
+        {{- include "headwater.claimSpec" . | nindent 8 }}
