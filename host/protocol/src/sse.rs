@@ -14,6 +14,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use headwater_metadata::{CloseReason, Position};
 use std::fmt::Write;
+use std::sync::Arc;
 
 /// Room for the fields of a `data` and a `control` event.
 const FRAMING_SIZE: usize = 320;
@@ -62,7 +63,8 @@ impl State {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Encoder {
     encoding: Encoding,
-    lineage: Lineage,
+    /// Shared, because each reader compares and copies an encoder for each append.
+    lineage: Arc<Lineage>,
     /// The position after the last byte sent.
     sent: Position,
     /// The buffered start of an incomplete character, at most three bytes.
@@ -80,7 +82,7 @@ impl Encoder {
     pub fn new(encoding: Encoding, lineage: Lineage, from: Position) -> Encoder {
         Encoder {
             encoding,
-            lineage,
+            lineage: Arc::new(lineage),
             sent: from,
             cut: Vec::new(),
             returned: false,
@@ -198,6 +200,7 @@ impl Encoder {
     }
 
     /// Whether a `data` event has begun and not ended.
+    #[inline]
     pub fn is_inside_event(&self) -> bool {
         self.begun > 0
     }

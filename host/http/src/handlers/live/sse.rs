@@ -75,6 +75,7 @@ impl Follower {
         exchange: &Exchange,
     ) -> Follower {
         let encoding = Encoding::of(&read.content_type);
+
         // Jitter spreads the reconnects.
         let env = &shared.env;
         let life = shared.settings.sse_life;
@@ -88,6 +89,7 @@ impl Follower {
                 () = expired => {}
             }
         };
+
         reader.is_confirmed |= read.up_to_date;
         let mut follower = Follower {
             encoder: Encoder::new(encoding, target.lineage.clone(), read.start),
@@ -291,7 +293,9 @@ impl Follower {
         let is_news = |read: &Read| !read.is_empty() || read.eof || (read.up_to_date && !self.up_to_date);
         match next {
             Ok(Next::Append(append)) => {
-                self.look_back(&append.bytes).await.ok()?;
+                if self.start.is_some() {
+                    self.look_back(&append.bytes).await.ok()?;
+                }
                 let Some(frame) = append.events(&mut self.encoder, self.cursor, |it| self.queue.reserve(it))
                 else {
                     return Some(Arrival::Read(self.reader.buffered(append.extent, append.bytes.clone())));
