@@ -95,7 +95,7 @@ async fn records_a_start_as_the_release_did(release: Release) -> Result<()> {
     command.args(["--listen=127.0.0.1:0", "--admin=127.0.0.1:0", "--peer=127.0.0.1:0"]);
     let _process = command.args(flags.split_whitespace()).stdin(Stdio::piped()).spawn()?;
 
-    let written = eventually("the record of a complete start", || async {
+    let mut written = eventually("the record of a complete start", || async {
         let last = Record::read_all(&sandbox)?.pop().context("no record")?;
         ensure!(last.nonce != recorded.nonce && last.fields["is_complete"] == true, "{}", last.fields);
         Ok(last)
@@ -110,6 +110,10 @@ async fn records_a_start_as_the_release_did(release: Release) -> Result<()> {
         written.fields["number"].as_u64(),
         recorded.fields["number"].as_u64().map(|number| number + 1)
     );
+
+    // The release looks up only the kinds that it knows.
+    let kinds = written.fields["credentials"].as_object_mut().context("no credentials")?;
+    kinds.remove("JWT key").context("the keys of the file are not recorded")?;
     for record in [recorded, written] {
         assert_eq!(record.fields["credentials"], record.expected_credentials(&sandbox)?);
     }

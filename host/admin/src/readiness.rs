@@ -34,6 +34,8 @@ pub fn check_ready(state: &AdminState, vote_gate: &Mutex<VoteGate>) -> Result<Se
     let Phase::Serving(session) = phase else { return Err(why_not_serving(state, &phase)) };
     let reason = if !metadata.holds_generation() {
         "cannot confirm with the store that no other process has replaced this one"
+    } else if metadata.is_single_node() && !state.policies.can_route(&metadata.view()) {
+        "the active policy is not loaded: see the log for the cause, or run `headwater policy rollback`"
     } else if is_cut_off(metadata) {
         "the node is cut off from part of the cluster: use another node, and run `headwater doctor`"
     } else if vote_gate.lock().is_open(metadata.pending_vote(), state.env.clock.monotonic()) {

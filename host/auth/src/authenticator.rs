@@ -4,7 +4,7 @@ use crate::app_token::AppToken;
 use crate::cache::{Cache, is_equal};
 use crate::freshness::Freshness;
 use crate::grant::{Denial, Grant, Holder};
-use crate::jwks::{Jwks, JwksSource};
+use crate::jwks::{Jwks, JwksSource, KeyFile};
 use crate::jwt::{self, JwtOptions};
 use crate::rate::{Limiter, Limiters};
 use crate::scope::{Permission, Prefix, Scope};
@@ -54,13 +54,21 @@ pub struct Options {
 /// Settings whose files have been read.
 pub struct Loaded {
     options: Options,
-    jwks: Option<Jwks>,
+    jwks: Option<Arc<Jwks>>,
+}
+
+impl Loaded {
+    /// The issuer's keys, if they come from a file.
+    pub fn key_file(&self) -> Option<KeyFile> {
+        let is_file = matches!(self.options.jwt.as_ref()?.jwks, JwksSource::File(_));
+        self.jwks.clone().filter(|_| is_file).map(KeyFile)
+    }
 }
 
 impl Options {
     /// Fails if the key set is a file that cannot be loaded. An issuer that is down does not prevent a start.
     pub async fn load(self, env: &Env) -> anyhow::Result<Loaded> {
-        let jwks = self.jwt.as_ref().map(|jwt| Jwks::new(env.clone(), jwt.jwks.clone()));
+        let jwks = self.jwt.as_ref().map(|jwt| Arc::new(Jwks::new(env.clone(), jwt.jwks.clone())));
         if let (Some(jwks), Some(JwtOptions { jwks: JwksSource::File(_), .. })) = (&jwks, &self.jwt) {
             jwks.refresh(Duration::ZERO).await?;
         }
@@ -73,7 +81,7 @@ pub struct Authenticator {
     env: Env,
     log: Arc<dyn Log>,
     options: Options,
-    jwks: Option<Jwks>,
+    jwks: Option<Arc<Jwks>>,
     freshness: Freshness,
     cache: Cache,
     limiters: Limiters,
@@ -129,7 +137,7 @@ impl Authenticator {
 
     /// Whether this node can check every kind of credential.
     pub fn is_available(&self) -> bool {
-        self.freshness.is_fresh() && !self.jwks.as_ref().is_some_and(Jwks::lacks_keys)
+        self.freshness.is_fresh() && !self.jwks.as_deref().is_some_and(Jwks::lacks_keys)
     }
 
     /// Notes the arrival of a write whose credential has yet to be verified.

@@ -7,10 +7,11 @@ use bytes::Bytes;
 use headwater_env::Env;
 use headwater_node_protocol::json::strip_bom;
 use http::{Request, header};
-use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
+use jsonwebtoken::jwk::{Jwk, PublicKeyUse, ThumbprintHash};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey};
 use serde::{Deserialize, Serialize, Serializer};
-use serde_json::Value;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -88,6 +89,12 @@ impl Key {
         (signs && decoding.family() != AlgorithmFamily::Hmac).then_some(Key { jwk, decoding })
     }
 
+    /// Identifies the key material, whatever its id or its place in the set (RFC 7638).
+    fn thumbprint(&self) -> String {
+        // A key whose curve does not fit its type has none.
+        self.jwk.thumbprint(ThumbprintHash::SHA256).unwrap_or_else(|_| json!(self.jwk.algorithm).to_string())
+    }
+
     /// Whether it may have signed a JWT with this algorithm and key id.
     pub fn matches(&self, algorithm: Algorithm, id: Option<&str>) -> bool {
         let common = &self.jwk.common;
@@ -97,12 +104,36 @@ impl Key {
     }
 }
 
+/// The keys that a node has from a file. Unlike those at a URL, they can differ between deployments.
+#[derive(Clone)]
+pub struct KeyFile(pub(crate) Arc<Jwks>);
+
+impl KeyFile {
+    /// The thumbprints of the keys that are accepted now.
+    pub fn thumbprints(&self) -> BTreeSet<String> {
+        self.0.keys.load().iter().map(|key| key.thumbprint()).collect()
+    }
+
+    /// Rejects a key, also after the file is loaded again, and returns its id. Must precede the first request.
+    pub fn disable(&self, thumbprint: &str) -> Option<String> {
+        self.0.disabled.lock().insert(thumbprint.to_owned());
+
+        let keys = self.0.keys.load_full();
+        let (disabled, kept): (Vec<_>, Vec<_>) =
+            keys.iter().cloned().partition(|key| key.thumbprint() == thumbprint);
+        self.0.keys.store(Arc::new(kept));
+        disabled.first()?.jwk.common.key_id.clone()
+    }
+}
+
 /// The last key set that was loaded.
 pub struct Jwks {
     env: Env,
     source: JwksSource,
     /// Empty until the first load.
     pub keys: ArcSwap<Vec<Arc<Key>>>,
+    /// The thumbprints of the keys that a load skips.
+    disabled: parking_lot::Mutex<BTreeSet<String>>,
     /// When the last attempt ended. Held during an attempt.
     attempted: Mutex<Option<Duration>>,
     /// `None` if the last attempt succeeded.
@@ -122,6 +153,7 @@ impl Jwks {
             env,
             source,
             keys: ArcSwap::default(),
+            disabled: Default::default(),
             attempted: Mutex::default(),
             failure: Default::default(),
         }
@@ -154,7 +186,9 @@ impl Jwks {
         } else {
             self.failure.lock().get_or_insert_default();
         }
-        let loaded = loaded.with_context(|| format!("cannot load --jwks {}", self.source))?;
+        let mut loaded = loaded.with_context(|| format!("cannot load --jwks {}", self.source))?;
+        loaded.retain(|key| !self.disabled.lock().contains(&key.thumbprint()));
+
         let old = self.keys.load_full();
         if loaded.iter().map(|key| &key.jwk).eq(old.iter().map(|key| &key.jwk)) {
             return Ok(false);

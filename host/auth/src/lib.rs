@@ -26,7 +26,7 @@ pub mod token;
 pub use app_token::AppToken;
 pub use authenticator::{Authenticator, Loaded, Options};
 pub use grant::{Denial, Grant, Holder};
-pub use jwks::JwksSource;
+pub use jwks::{JwksSource, KeyFile};
 pub use jwt::JwtOptions;
 pub use scope::{Permission, Prefix, Scope};
 

@@ -27,6 +27,9 @@ pub struct Probe {
     /// Whether only restores have probed, to learn who uses the store. The probe is then no sign of a standby.
     #[serde(default)]
     pub is_from_restore: bool,
+    /// The clock of the last waiting process when it probed. Earlier releases do not say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub time_ms: Option<u64>,
 }
 
 /// A process promises to answer probes.
@@ -82,6 +85,16 @@ pub(crate) fn encode(value: &impl Serialize) -> Bytes {
 }
 
 impl Probe {
+    /// The probe of a start that does not wait. It keeps what the probe that it replaces says about standbys.
+    pub fn replacing(found: Option<Probe>, process: u128) -> Probe {
+        Probe {
+            process,
+            round: 0,
+            is_from_restore: found.is_none_or(|found| found.is_from_restore),
+            time_ms: found.and_then(|found| found.time_ms),
+        }
+    }
+
     /// The latest probe. Like all requests here, this is one attempt.
     pub async fn read(store: &Store) -> Result<Option<Probe>, StoreError> {
         read(store, PROBE).await

@@ -14,7 +14,7 @@ const PREFIX: &str = "starts";
 const KEPT_RECORDS: usize = 16;
 
 /// One attempt to start, from just before it replaces another process.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartRecord {
     /// Higher than the numbers that the attempt has found.
     pub number: u64,
@@ -92,6 +92,17 @@ impl Starts {
     /// The last fresh start that has served.
     pub fn last_deployment(&self) -> Option<&StartRecord> {
         self.served().filter(|record| !record.is_return).max_by_key(|record| record.served)
+    }
+
+    /// The attempts of standbys, from the last attempt that has served.
+    pub fn returns(&self) -> Vec<&StartRecord> {
+        let first = self.last_served().map_or(0, |last| last.number);
+        self.0.iter().filter(|record| record.is_return && record.number >= first).collect()
+    }
+
+    /// When the last attempt declared itself.
+    pub fn last_time_ms(&self) -> Option<u64> {
+        self.0.last().map(|record| record.time_ms)
     }
 
     fn served(&self) -> impl Iterator<Item = &StartRecord> {

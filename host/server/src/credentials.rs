@@ -3,7 +3,7 @@
 mod grants;
 mod placeholder;
 
-pub use grants::Grant;
+pub use grants::{Grant, record_keys};
 
 use crate::config::ConfigError;
 use crate::secret::Secret;
@@ -11,7 +11,7 @@ use crate::settings::Settings;
 use crate::tls::Tls;
 use crate::{NodeError, secret};
 use headwater_env::Env;
-use headwater_node_auth::{AppToken, Loaded};
+use headwater_node_auth::{AppToken, KeyFile, Loaded};
 use placeholder::is_placeholder;
 
 const MIN_LENGTH: usize = 32;
@@ -29,6 +29,8 @@ pub struct Credentials {
     /// Whether the client listener accepts the admin tokens too.
     pub is_admin_public: bool,
     app_tokens: Vec<String>,
+    /// Set by [`load_auth`] if `--jwks` is a file.
+    pub key_file: Option<KeyFile>,
     /// Whether `admin_token` is a random text that nobody knows.
     is_admin_locked: bool,
     /// The name and the flaw of each secret that is accepted only so that no upgrade is blocked.
@@ -59,6 +61,7 @@ impl Credentials {
             admin_token: text_of(&values, Secret::AdminToken),
             admin_read_token: text_of(&values, Secret::AdminReadToken),
             app_tokens: app_tokens.map(|value| value.without_bom().to_owned()).collect(),
+            key_file: None,
             is_admin_locked: false,
             is_admin_public: settings.admin.public_admin,
             weak,
@@ -69,7 +72,7 @@ impl Credentials {
 /// Returns `None` with `--auth none`.
 pub async fn load_auth(
     settings: &Settings,
-    credentials: &Credentials,
+    credentials: &mut Credentials,
     env: &Env,
 ) -> Result<Option<Loaded>, ConfigError> {
     settings.access.warn_if_open(settings.client.listen);
@@ -77,7 +80,10 @@ pub async fn load_auth(
         return Ok(None);
     };
     options.app_tokens = credentials.app_tokens.iter().map(|token| AppToken::new(token)).collect();
-    options.load(env).await.map(Some).map_err(|error| ConfigError(format!("{error:#}")))
+
+    let loaded = options.load(env).await.map_err(|error| ConfigError(format!("{error:#}")))?;
+    credentials.key_file = loaded.key_file();
+    Ok(Some(loaded))
 }
 
 fn text_of(values: &[Value], secret: Secret) -> Option<String> {

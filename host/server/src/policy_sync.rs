@@ -83,19 +83,23 @@ fn retry_missing(env: &Env, metadata: &Metadata, policies: &Arc<Policies>, compi
 
 /// Queues a policy for compilation. Does nothing if it is ready or broken.
 pub async fn compile(env: &Env, policies: Arc<Policies>, digest: Digest, component: Bytes) {
-    compile_by(env, digest, move || policies.prepare(digest, component)).await;
+    // The failure is logged, and `follow` retries.
+    let _ = compile_by(env, digest, move || policies.prepare(digest, component)).await;
 }
 
-/// Compiles a policy ahead of the queue.
-async fn compile_first(env: &Env, policies: Arc<Policies>, digest: Digest, component: Bytes) {
-    compile_by(env, digest, move || policies.prepare_first(digest, component)).await;
-}
+/// Compiles the active policy of a state ahead of the queue, and prepares its configuration.
+pub async fn compile_active(env: &Env, policies: &Arc<Policies>, state: &State) -> Result<(), NotReady> {
+    let digest = state.active_policy().policy;
+    let Some(active) = state.policy(digest) else { return Ok(()) };
+    let component = active.component.clone();
+    let config = state.policy_settings().config.clone();
+    let policies = policies.clone();
 
-/// Compiles the active policy of a state ahead of the queue.
-pub async fn compile_active(env: &Env, policies: &Arc<Policies>, state: &State) {
-    if let Some(active) = state.policy(state.active_policy().policy) {
-        compile_first(env, policies.clone(), active.digest, active.component.clone()).await;
-    }
+    let prepare = move || {
+        policies.prepare_first(digest, component)?;
+        policies.route_replay(digest, &config).map(drop)
+    };
+    compile_by(env, digest, prepare).await
 }
 
 /// Waits until this node routes with the active policy, so that its first request does not wait for the compiler.
@@ -105,8 +109,8 @@ pub async fn load_active(env: &Env, metadata: &Metadata, policies: &Arc<Policies
     let mut view = metadata.view();
     while !is_loaded(policies, &view) {
         let activation = view.active_policy().index;
-        compile_active(env, policies, &view).await;
-        if !policies.is_ready(view.active_policy().policy) {
+        let prepared = compile_active(env, policies, &view).await;
+        if prepared.is_err() && !policies.is_ready(view.active_policy().policy) {
             return;
         }
         // Only `follow` switches, because two tasks could do so in the wrong order.
@@ -132,19 +136,22 @@ async fn compile_by(
     env: &Env,
     digest: Digest,
     prepare: impl FnOnce() -> Result<(), NotReady> + Send + 'static,
-) {
+) -> Result<(), NotReady> {
     let done = env.spawn_blocking(move || {
         headwater_env::fail_point_blocking!("policy.compile", {
             return Err(NotReady::TooCostly(digest, "fail point policy.compile".into()));
         });
         prepare()
     });
+    let result = done.await.unwrap_or(Err(NotReady::NotCompiled(digest)));
+
     // Not an error if the policy was removed meanwhile.
-    if let Ok(Err(why)) = done.await
+    if let Err(why) = &result
         && !matches!(why, NotReady::NotArrived(_))
     {
         tracing::error!(%digest, %why, "failed to compile policy");
     }
+    result
 }
 
 async fn sync_routing(env: &Env, view: &View, policies: &Arc<Policies>) {

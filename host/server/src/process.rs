@@ -142,6 +142,12 @@ impl Process {
             Err(StartFailure::Setback(setback, error)) => Outcome::Setback(setback, error),
             Err(StartFailure::NotRestored(error)) => Outcome::NotRestored(error),
             Err(StartFailure::Held(hold)) => Outcome::Held(hold),
+            Err(StartFailure::Declined(error)) => {
+                tracing::error!(
+                    "cannot serve again: {error}. If no other container runs, restart this one first"
+                );
+                Outcome::StandBy { nonce: None }
+            }
             Err(StartFailure::Outrun) => {
                 standby::log_replacement(&self.settings, "another process has restored the cluster first");
                 if standby::is_enabled(&self.settings) {

@@ -9,6 +9,7 @@ use super::{Components, NodeError, Phase, archive, policy_sync, store_check, wal
 use crate::audit::Audit;
 use crate::initial_policy::InitialPolicy;
 use crate::retries::Retries;
+use crate::start::policy::UnloadedPolicy;
 use crate::start::standby::{self, Responder};
 use crate::start::{Start, resume, space};
 use headwater_env::Listener;
@@ -340,7 +341,7 @@ async fn start_session(
         if continues.is_some() {
             wait_for_store(parts).await;
         }
-        catch_up(parts).await;
+        let unloaded = catch_up(parts).await;
         if continues.is_none() {
             Box::pin(wait_for_peers(&parts.metadata)).await;
         }
@@ -348,7 +349,7 @@ async fn start_session(
         store_check::verify(parts).await?;
         store_check::wal_store::verify(parts, None).await?;
         if continues.is_none() {
-            Box::pin(check_predecessor(parts, started, epoch)).await?;
+            Box::pin(check_predecessor(parts, started, epoch, unloaded)).await?;
         }
 
         let store = parts.stores.wal();
@@ -374,7 +375,25 @@ async fn start_session(
 }
 
 /// The last checks before the first registration replaces the node's previous session.
-async fn check_predecessor(parts: &Components, started: &Started, epoch: Epoch) -> Result<(), NodeError> {
+async fn check_predecessor(
+    parts: &Components,
+    started: &Started,
+    epoch: Epoch,
+    unloaded: Option<UnloadedPolicy>,
+) -> Result<(), NodeError> {
+    // A restore has checked the policy before its fence.
+    if let Some(unloaded) = unloaded
+        && parts.settings.mode().restores_itself()
+        && !started.start.is_restored()
+    {
+        if !parts.metadata.is_sole_voter() {
+            return Err(unloaded.refusal());
+        }
+        if resume::may_still_run(parts, &parts.metadata.view()) {
+            unloaded.check_alone(&parts.stores.main).await?;
+        }
+    }
+
     // A restart can resume a takeover.
     if parts.settings.mode().restores_itself() && !parts.metadata.is_sole_voter() {
         wal_store::check_predecessor(parts).await?;
@@ -401,13 +420,16 @@ async fn check_predecessor(parts: &Components, started: &Started, epoch: Epoch) 
 
 /// Catches up with the log and compiles the active policy. A node that registered earlier could be evicted
 /// for missed heartbeats before it applied its own registration.
-async fn catch_up(parts: &Components) {
+async fn catch_up(parts: &Components) -> Option<UnloadedPolicy> {
     let mut retries =
         Retries::new(&parts.env, "waiting for the metadata log; see `headwater doctor`", RETRY_INTERVAL / 2);
     while let Err(why) = parts.metadata.barrier().await {
         retries.wait(why).await;
     }
-    policy_sync::compile_active(&parts.env, &parts.policies, &parts.metadata.view()).await;
+
+    let view = parts.metadata.view();
+    let compiled = policy_sync::compile_active(&parts.env, &parts.policies, &view).await;
+    UnloadedPolicy::find(compiled, &parts.policies, &view)
 }
 
 async fn probe_stores(parts: &Components) -> Result<(), StoreError> {

@@ -6,7 +6,9 @@ use headwater_harness::load::{Load, Shape};
 use headwater_harness::node::Ended;
 use headwater_harness::s3::{Effect, Rule};
 use headwater_harness::wait::WAIT_TIMEOUT;
-use headwater_harness::{Builder, Cluster, Store, is_long, run, scale};
+use headwater_harness::{Builder, Cluster, Store, eventually, is_long, run, scale};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 fn rounds() -> u64 {
@@ -144,6 +146,38 @@ fn store_throttling_ends_no_session() {
         load.verify(&cluster).await?;
         ensure!(self::epochs(&cluster).await? == epochs, "a session ended because the store was slow");
         cluster.settled().await?;
+        Ok(())
+    });
+}
+
+/// R2 and Google Cloud Storage accept one write to a key per second.
+#[test]
+fn throttled_writes_of_a_start_record_log_no_warning() {
+    run(async {
+        let cluster = builder(Store::S3).nodes(1).start().await?;
+        let node = cluster.node(1);
+        let proxy = cluster.store_proxy()?;
+        node.terminate().await?;
+
+        // Each write that follows an accepted one is refused, so the fifth completes the record.
+        let writes = Arc::new(AtomicU64::new(0));
+        let counter = writes.clone();
+        proxy.plant(vec![Rule::new(Effect::FailWithoutApplying(429), move |method, path| {
+            method == "PUT" && path.contains("/starts/") && counter.fetch_add(1, Relaxed) % 2 == 1
+        })]);
+        node.configure(|settings| {
+            settings.env.insert("HEADWATER_SINGLE".to_owned(), "true".to_owned());
+            settings.env.insert("HEADWATER_AUTH".to_owned(), "none".to_owned());
+        });
+        node.start().await?;
+        eventually("the complete record", || async {
+            ensure!(writes.load(Relaxed) >= 5);
+            Ok(())
+        })
+        .await?;
+
+        let log = node.log_since_start();
+        ensure!(!log.lines().any(|line| line.contains("WARN") && line.contains("starts/")), "{log}");
         Ok(())
     });
 }

@@ -2,8 +2,10 @@
 
 use super::executor::Process;
 use super::{Cluster, admin_url, arm, machine, sleep_ms, url};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
+use headwater_harness::prebuilt;
 use headwater_node::Exit;
+use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -27,6 +29,40 @@ impl Container {
 
     pub fn fail_point(&self, name: &str, action: &str) {
         arm(&self.process, name, action);
+    }
+
+    /// Makes it fail to compile policies, as with too little memory.
+    pub fn without_compiler(self) -> Container {
+        self.fail_point("policy.compile", "error");
+        self
+    }
+
+    /// Checks that it exits because of the policy, and names the cause.
+    pub async fn expect_policy_refusal(mut self) -> Result<()> {
+        let error = self.wait().await.err().context("it has exited cleanly")?.to_string();
+        ensure!(
+            error.contains("cannot load the active policy") && error.contains("policy.compile"),
+            "{error}"
+        );
+        Ok(())
+    }
+
+    /// Waits until it has started, and is not ready because of the policy.
+    pub async fn wait_without_policy(&self, cluster: &Cluster) -> Result<()> {
+        let api = cluster.api(self.host);
+        let reported = async {
+            while !api
+                .get("/ready")
+                .await
+                .is_ok_and(|response| response.text().contains("policy is not loaded"))
+            {
+                sleep_ms(100).await;
+            }
+            cluster.wait_until_started(self.host).await;
+        };
+        timeout(PATIENCE, reported).await.context("it does not report the missing policy")?;
+        ensure!(self.is_standby(cluster).await, "it must be healthy but not ready");
+        Ok(())
     }
 
     pub fn has_exited(&self) -> bool {
@@ -109,6 +145,54 @@ impl Cluster {
         let mut container = self.new_container(host);
         container.ready(self).await?;
         Ok(container)
+    }
+
+    /// Activates a policy without which no request is admitted. A rollback from it needs no compiler.
+    pub async fn require_policy(&self, host: u64) -> Result<()> {
+        let api = self.api(host);
+        api.activate("native").await?;
+        api.put_policy("probe", prebuilt("probe")?).await?.expect(201)?;
+        api.post("/admin/policies/activate", &json!({ "digest": "probe", "config": "" }))
+            .await?
+            .expect(200)?;
+        Ok(())
+    }
+
+    /// Runs two starts that crash after this step.
+    pub async fn crash_twice(&mut self, host: u64, step: &str) -> Result<()> {
+        for _ in 0..2 {
+            let doomed = self.new_container(host);
+            doomed.fail_point(step, "exit");
+            let crashed = async {
+                while !doomed.has_exited() {
+                    sleep_ms(50).await;
+                }
+            };
+            timeout(PATIENCE, crashed).await.with_context(|| format!("no start reaches {step}"))?;
+        }
+        Ok(())
+    }
+
+    /// Restarts a container until it passes `/__ds/started` within `grace`.
+    pub async fn start_with_startup_probe(&mut self, host: u64, grace: Duration) -> Container {
+        loop {
+            let container = self.new_container(host);
+            if timeout(grace, self.wait_until_started(host)).await.is_ok() {
+                return container;
+            }
+        }
+    }
+
+    async fn wait_until_started(&self, host: u64) {
+        while !self
+            .client()
+            .get(url(host, "/__ds/started"))
+            .send()
+            .await
+            .is_ok_and(|response| response.status == 200)
+        {
+            sleep_ms(100).await;
+        }
     }
 
     pub fn container(&mut self, host: u64, node: u64, auto_restore: bool) -> Container {

@@ -10,6 +10,7 @@ mod dns;
 mod drift;
 mod executor;
 mod fleet;
+pub mod issuer;
 mod node_fault;
 mod nodes;
 mod reader;

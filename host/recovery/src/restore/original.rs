@@ -55,9 +55,8 @@ async fn wait_for_answer(store: &Store, writer: u128) {
 }
 
 async fn ask(store: &Store, writer: u128) -> Result<(), StoreError> {
-    let is_from_restore = |found: Option<Probe>| found.is_none_or(|found| found.is_from_restore);
     let process = store.env().entropy.u128();
-    let mut probe = Probe { process, round: 0, is_from_restore: is_from_restore(Probe::read(store).await?) };
+    let mut probe = Probe::replacing(Probe::read(store).await?, process);
     let before = Answer::read(store).await?;
     probe.write(store).await?;
     let mut is_only_probe = true;
@@ -66,7 +65,9 @@ async fn ask(store: &Store, writer: u128) -> Result<(), StoreError> {
         let answer = Answer::read(store).await?;
         let found = Probe::read(store).await?;
         if found != Some(probe) {
-            probe.is_from_restore &= is_from_restore(found);
+            if found.is_some_and(|found| !found.is_from_restore) {
+                probe = Probe::replacing(found, process);
+            }
             is_only_probe = false;
             probe.write(store).await?;
         }

@@ -4,6 +4,7 @@ use super::Credentials;
 use crate::Settings;
 use crate::config::ConfigError;
 use headwater_env::Env;
+use headwater_node_auth::KeyFile;
 use headwater_node_recovery::starts::StartRecord;
 
 // The kinds are stored, and appear in messages.
@@ -12,6 +13,7 @@ const ADMIN_TOKEN: &str = "admin token";
 const ADMIN_READ_TOKEN: &str = "read-only admin token";
 const CLUSTER_SECRET: &str = "cluster secret";
 const JWT_ISSUER: &str = "JWT issuer";
+const JWT_KEY: &str = "JWT key";
 const PUBLIC_PREFIX: &str = "--public-prefix";
 const PUBLIC_ADMIN: &str = "--public-admin";
 const NO_AUTH: &str = "--auth none";
@@ -36,12 +38,29 @@ impl Grant {
 
     /// Whether the process of a record gives this access too.
     pub fn is_in(&self, record: &StartRecord) -> bool {
+        // Earlier releases record no keys. The grant of the issuer covers a process that has no file.
+        if self.kind == JWT_KEY && !record.credentials.contains_key(JWT_KEY) {
+            return true;
+        }
+
         let is_for_streams = [APP_TOKEN, JWT_ISSUER, PUBLIC_PREFIX].contains(&self.kind);
         (is_for_streams && record.credentials.contains_key(NO_AUTH))
             || record
                 .credentials
                 .get(self.kind)
                 .is_some_and(|hashes| hashes.contains(&record.hash(&self.text)))
+    }
+}
+
+fn key_grants(file: &KeyFile) -> Vec<Grant> {
+    file.thumbprints().iter().map(|thumbprint| Grant::new(JWT_KEY, thumbprint)).collect()
+}
+
+/// Replaces the keys of a record with those that were loaded last.
+pub fn record_keys(file: &KeyFile, record: &mut StartRecord) {
+    record.credentials.remove(JWT_KEY);
+    for grant in key_grants(file) {
+        grant.add_to(record);
     }
 }
 
@@ -69,7 +88,29 @@ impl Credentials {
             let text = serde_json::json!([jwt.jwks, jwt.issuer, jwt.audience, jwt.scope_claim]);
             grants.push(Grant::new(JWT_ISSUER, text.to_string()));
         }
+        grants.extend(self.key_file.iter().flat_map(key_grants));
         grants
+    }
+
+    /// Disables the keys of the `--jwks` file that `successor` lacks.
+    pub fn restrict_keys(&self, successor: &StartRecord) {
+        let Some(file) = &self.key_file else { return };
+        for grant in key_grants(file) {
+            if !grant.is_in(successor) {
+                let kid = file.disable(&grant.text);
+                tracing::warn!(
+                    kid,
+                    "disabling a key of this process's --jwks file, which a later one has dropped; deploy again to \
+                     change that"
+                );
+            }
+        }
+
+        if file.thumbprints().is_empty() {
+            tracing::warn!(
+                "no key of the --jwks file remains, so JWTs get 503; deploy again with the current keys"
+            );
+        }
     }
 
     /// Drops the grants that `successor` lacks, and returns their kinds. Fails if the process cannot do without one.

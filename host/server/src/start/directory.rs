@@ -3,6 +3,7 @@
 //! Nothing is fenced or discarded before `carry_out`.
 
 use super::decision::{Decision, Directory, Facts, Refusal, Setback, decide};
+use super::policy::UnloadedPolicy;
 use super::standby::History;
 use super::{Start, StartFailure, bootstrap, space};
 use crate::initial_policy::InitialPolicy;
@@ -12,6 +13,7 @@ use crate::{BootstrapError, NodeError, Settings, policy_sync, wal_store};
 use futures_util::future::try_join3;
 use futures_util::{FutureExt, TryFutureExt};
 use headwater_env::Env;
+use headwater_metadata::State;
 use headwater_node_archive::Archive;
 use headwater_node_http::StartedFlag;
 use headwater_node_recovery::auto::{Predecessor, Restored, Successor};
@@ -295,7 +297,7 @@ impl Preparation<'_> {
         }
 
         // The previous process may still serve until it is fenced.
-        policy_sync::compile_active(self.env, self.policies, restore.state()).await;
+        self.check_policy(restore.state()).await?;
         if restore.state().sessions().next().is_some() {
             dir = space::check_for_restore(self.env, &self.settings.node.data, dir, restore.state()).await?;
         }
@@ -315,6 +317,23 @@ impl Preparation<'_> {
             }
             Err(error) => Err(self.explain(error, latest).await),
         }
+    }
+
+    /// Compiles the active policy. If that fails, the restore must not replace a process that runs.
+    async fn check_policy(&self, state: &State) -> Result<(), StartFailure> {
+        let compiled = policy_sync::compile_active(self.env, self.policies, state).await;
+        let Some(unloaded) = UnloadedPolicy::find(compiled, self.policies, state) else { return Ok(()) };
+        if state.sessions().next().is_none() {
+            return Ok(());
+        }
+
+        if self.history.is_fresh() {
+            unloaded.check_alone(&self.stores.main).await?;
+        } else if !self.policies.can_route(state) {
+            // The other process may be silent for the same reason, and the two would keep replacing each other.
+            return Err(StartFailure::Declined(unloaded.refusal()));
+        }
+        Ok(())
     }
 
     /// Tells the other containers of a restore, unless this is a standby that is no longer needed.

@@ -5,7 +5,7 @@
 //! 2. `listeners` opens the client and admin ports, so that operators can see what the node waits for.
 //! 3. `standby` records the attempt for the other containers. Between two attempts, it waits while one of them serves.
 //! 4. `directory` gathers the facts, lets `decision` choose, and prepares the data directory: by `bootstrap`, by a
-//!    restore, or not at all. `space` first checks that the disk is large enough.
+//!    restore, or not at all. `space` first checks that the disk is large enough, and `policy` that the policy loads.
 //! 5. `stages` starts Raft and builds the components.
 //! 6. `resume` checks the directory of a sole voter. `crate::serving` calls it before the first session.
 //! 7. `takeover` limits the time in which the node depends on its predecessor.
@@ -15,6 +15,7 @@ mod decision;
 mod directory;
 mod listeners;
 mod peer_address;
+pub mod policy;
 pub mod resume;
 pub mod space;
 mod stages;
@@ -64,6 +65,8 @@ pub enum StartFailure {
     Outrun,
     /// Starts like this one keep failing, so it leaves the service to another process for now.
     Held(standby::Hold),
+    /// A standby could not serve either, so it keeps standing by.
+    Declined(NodeError),
     /// Another attempt can do without the data directory.
     Setback(Setback, NodeError),
 }
@@ -77,7 +80,9 @@ impl<E: Into<NodeError>> From<E> for StartFailure {
 impl StartFailure {
     pub fn into_error(self) -> NodeError {
         let reason = match self {
-            StartFailure::Failed(error) | StartFailure::Setback(_, error) => return error,
+            StartFailure::Failed(error) | StartFailure::Declined(error) | StartFailure::Setback(_, error) => {
+                return error;
+            }
             StartFailure::NotRestored(error) => format!("{error:#}"),
             StartFailure::Outrun => "another process has restored it first".to_owned(),
             StartFailure::Held(hold) => format!("the last {} starts have failed", hold.failures),

@@ -69,8 +69,12 @@ pub(crate) async fn run_stages(
     let epoch = Epoch(env.now_ms());
     let resolver = Arc::new(Resolver::new(env.clone()));
     let resolving_env = Env { net: resolver.clone(), ..env.clone() };
-    let credentials = load_credentials(&settings, &resolving_env, history)?;
-    let auth = load_auth(&settings, &credentials, &env).await?;
+    let mut credentials = load_credentials(&settings, &resolving_env, history)?;
+    let auth = load_auth(&settings, &mut credentials, &env).await?;
+    if let Some(successor) = &history.successor {
+        credentials.restrict_keys(successor);
+    }
+
     let telemetry = &settings.telemetry;
     let traces =
         Tracer::start_if_enabled(&env, node, telemetry.otlp_endpoint.clone(), telemetry.otlp_sample_ratio);
@@ -244,8 +248,7 @@ impl Startup {
         if !self.settings.mode().is_container() {
             return None;
         }
-        let grants = self.credentials.grants(&self.settings);
-        let responder = Responder::new(store.clone(), &self.settings, grants, !history.is_fresh());
+        let responder = Responder::new(store.clone(), &self.settings, &self.credentials, !history.is_fresh());
         self.tasks.spawn(critical("standby-responder", responder.clone().run()));
         Some(responder)
     }

@@ -1,28 +1,13 @@
 //! JWTs and signed URLs.
 
 use super::{ENTRY, OWNER};
+use crate::harness::issuer::{ISSUER_FLAGS, encode, jwt, key_set};
 use crate::harness::{Cluster, NODES, machine, sleep_ms};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
-use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use headwater_env::sim::Offsets;
 use serde_json::{Value, json};
 use tokio::time::Instant;
-
-fn key(number: u8) -> Ed25519KeyPair {
-    Ed25519KeyPair::from_seed_unchecked(&[number; 32]).expect("any seed is valid")
-}
-
-fn encode(header: &Value, claims: &Value, number: u8) -> String {
-    let signed = format!("{}.{}", BASE64.encode(header.to_string()), BASE64.encode(claims.to_string()));
-    format!("{signed}.{}", BASE64.encode(key(number).sign(signed.as_bytes())))
-}
-
-pub(super) fn jwt(claims: &Value, number: u8) -> String {
-    encode(&json!({ "alg": "EdDSA", "kid": number.to_string() }), claims, number)
-}
 
 fn with(mut claims: Value, name: &str, value: Value) -> Value {
     claims[name] = value;
@@ -31,28 +16,14 @@ fn with(mut claims: Value, name: &str, value: Value) -> Value {
 
 impl Cluster {
     pub(super) fn publish_keys(&self, numbers: &[u8]) -> Result<()> {
-        let jwk = |number: &u8| {
-            let public = BASE64.encode(key(*number).public_key());
-            json!({ "kty": "OKP", "crv": "Ed25519", "kid": number.to_string(), "x": public })
-        };
-        let set = json!({ "keys": numbers.iter().map(jwk).collect::<Vec<_>>() }).to_string();
+        let set = key_set(numbers);
         NODES.into_iter().try_for_each(|node| self.write_file(node, "jwks", &set))
     }
 
     pub(super) async fn start_with_issuer(&mut self, flags: &[&'static str]) -> Result<()> {
         self.publish_keys(&[1])?;
-        let issuer = ["--jwks", "/etc/jwks", "--jwt-issuer", "app", "--jwt-audience", "streams"];
-        self.start_secured(&[&issuer, flags].concat()).await?;
+        self.start_secured(&[&ISSUER_FLAGS, flags].concat()).await?;
         self.open_secured(&["/s"]).await.map(drop)
-    }
-
-    fn now_secs(&self) -> u64 {
-        self.world.env("client").now_ms() / 1000
-    }
-
-    pub(super) fn claims(&self, lifetime: u64) -> Value {
-        let scope = json!({ "prefixes": ["/s"], "allow": ["read", "append"] });
-        json!({ "iss": "app", "aud": "streams", "sub": "one", "exp": self.now_secs() + lifetime, "headwater": scope })
     }
 }
 

@@ -1,7 +1,7 @@
 //! Time in which a node cannot check credentials starts the waits of close timers again.
 
-use super::jwt::jwt;
 use super::{ALL, APP_TOKEN, ENTRY, OWNER};
+use crate::harness::issuer::jwt;
 use crate::harness::{Cluster, NODES, Reader, Wal, machine, retry, sleep_ms};
 use crate::scenarios::endings::{CLOSE_AFTER, LIMIT, Wait, post, put, renewal};
 use crate::scenarios::{scenario, scenario_on};

@@ -1,9 +1,11 @@
 //! A standby that serves again accepts no credential that its successor has dropped.
 
+use crate::harness::issuer::key_set;
 use crate::harness::{Cluster, Container, Wal, machine, sleep_ms};
 use crate::scenarios::scenario_on;
 use anyhow::{Result, ensure};
 use headwater_node_server::secret::Variables;
+use object_store::ObjectStoreExt;
 
 const OLD: &str = "the-old-app-token-0123456789abcdef";
 const NEW: &str = "the-new-app-token-0123456789abcdef";
@@ -131,5 +133,78 @@ fn a_credential_that_is_dropped_during_the_return_stays_dropped() {
         cluster.call(1, OLD, "PUT", "/a", "1").await?.expect(401)?;
         cluster.call(1, NEW, "PUT", "/a", "1").await?.expect(201)?;
         Ok(())
+    });
+}
+
+/// Starts a container with the keys 1 and 2, and then a successor with another key set.
+async fn replace_keys(cluster: &mut Cluster, set: &str) -> Result<(Container, Container)> {
+    use_tokens(cluster, &[NEW], NEW_ADMIN);
+    let first = cluster.deploy_with_keys(1, &key_set(&[1, 2])).await?;
+    cluster.call(1, NEW, "PUT", "/s", "1").await?.expect(201)?;
+    cluster.expect_for_key(1, 1, 200).await?;
+
+    let second = cluster.deploy_with_keys(2, set).await?;
+    first.wait_for_standby(cluster).await?;
+    Ok((first, second))
+}
+
+#[test]
+fn a_dropped_jwt_key_stays_dropped_when_the_file_is_loaded_again() {
+    scenario_on(Wal::Objects, async |cluster| {
+        // The new key has the id of the dropped one, and the kept key has a new id.
+        let set = key_set(&[3, 2]).replace(r#""3""#, r#""1""#).replace(r#""2""#, r#""renamed""#);
+        let (mut first, second) = replace_keys(cluster, &set).await?;
+        second.stop().await?;
+        first.ready(cluster).await?;
+        cluster.expect_for_key(1, 1, 401).await?;
+        cluster.expect_for_key(1, 2, 200).await?;
+
+        cluster.write_keys(1, &key_set(&[1, 2, 4]));
+        sleep_ms(6_000).await;
+        cluster.expect_for_key(1, 4, 200).await?;
+        cluster.expect_for_key(1, 1, 401).await
+    });
+}
+
+#[test]
+fn a_jwt_key_that_the_successor_drops_while_it_serves_stays_dropped() {
+    scenario_on(Wal::Objects, async |cluster| {
+        let (mut first, second) = replace_keys(cluster, &key_set(&[1, 2])).await?;
+        cluster.write_keys(2, &key_set(&[2, 3]));
+        sleep_ms(6_000).await;
+        cluster.expect_for_key(2, 3, 200).await?;
+        sleep_ms(6_000).await;
+
+        second.kill(cluster);
+        first.ready(cluster).await?;
+        cluster.expect_for_key(1, 1, 401).await?;
+        cluster.expect_for_key(1, 2, 200).await
+    });
+}
+
+#[test]
+fn without_any_jwt_key_it_serves_the_other_credentials() {
+    scenario_on(Wal::Objects, async |cluster| {
+        let (mut first, second) = replace_keys(cluster, &key_set(&[3])).await?;
+        second.stop().await?;
+        first.ready(cluster).await?;
+        cluster.call(1, NEW, "GET", "/s", "").await?.expect(200)?;
+        cluster.expect_for_key(1, 1, 503).await?;
+        cluster.expect_for_key(1, 3, 503).await
+    });
+}
+
+#[test]
+fn a_release_that_records_no_jwt_keys_drops_none() {
+    scenario_on(Wal::Objects, async |cluster| {
+        let (mut first, second) = replace_keys(cluster, &key_set(&[1, 2])).await?;
+        second.kill(cluster);
+        for (path, record) in cluster.stored("starts/").await {
+            let text = String::from_utf8_lossy(&record).replace("JWT key", "unknown kind");
+            cluster.objects.put(&path.into(), text.into()).await?;
+        }
+
+        first.ready(cluster).await?;
+        cluster.expect_for_key(1, 1, 200).await
     });
 }

@@ -6,7 +6,7 @@ use crate::harness::{Cluster, Container, ContainerFault, Supervisor, machine, sl
 use anyhow::{Result, ensure};
 use http::Method;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 #[test]
 fn a_predecessor_that_responds_without_its_store_is_replaced_by_a_restore() {
@@ -175,6 +175,51 @@ fn a_container_that_is_alone_is_never_held_and_leaves_few_records() {
         }
         // The newest, the 16 before it, and the one that has served.
         ensure!(cluster.stored("starts/").await.len() == 18);
+        Ok(())
+    });
+}
+
+#[test]
+fn the_old_probe_of_a_dead_standby_delays_no_start() {
+    with_single(async |cluster, first| {
+        let second = cluster.deploy(2).await?;
+        sleep_ms(10_000).await;
+        first.kill(cluster);
+        sleep_ms(10_000).await;
+        second.kill(cluster);
+        cluster.crash_twice(2, "start.fenced").await?;
+
+        let grace = Duration::from_secs(3);
+        let mut third = timeout(grace, cluster.start_with_startup_probe(2, grace)).await?;
+        third.ready(cluster).await
+    });
+}
+
+#[test]
+fn a_startup_probe_does_not_prolong_the_search_for_a_dead_standby() {
+    for step in ["start.declared", "start.fenced"] {
+        with_single(async |cluster, mut first| {
+            cluster.deploy(2).await?.stop().await?;
+            first.ready(cluster).await?;
+            first.kill(cluster);
+            cluster.crash_twice(2, step).await?;
+
+            let started = cluster.start_with_startup_probe(2, Duration::from_secs(4));
+            let mut third = timeout(Duration::from_secs(16), started).await?;
+            third.ready(cluster).await
+        });
+    }
+}
+
+#[test]
+fn a_restart_does_not_end_the_hold_for_a_standby_that_serves() {
+    with_single(async |cluster, first| {
+        let mut held = fail_starts(cluster, &first, ContainerFault::CrashAfter("start.registered")).await?;
+        held.restart_delay = Duration::from_secs(15);
+        for _ in 0..2 {
+            held.kill(cluster);
+            ensure!(supervise(cluster, &mut held, &first, 30).await == 0);
+        }
         Ok(())
     });
 }

@@ -6,4 +6,5 @@ mod lost_objects;
 mod scale_to_zero;
 mod standby;
 mod started;
+mod unloaded_policy;
 mod volume;

@@ -2,8 +2,9 @@
 //! that the replaced one stands by.
 //!
 //! The platform only starts, stops and restarts containers. No acknowledged append may be lost, and no read may be
-//! stale. Each seed then continues with faulty containers, in `progress`.
+//! stale. Each seed then continues with the failed `deployments`, and with faulty containers in `progress`.
 
+mod deployments;
 mod progress;
 
 use super::chaos::{Options, Report, report_of};
@@ -96,6 +97,14 @@ impl Platform {
             load.progress(3).await?;
         }
         load.verify_at(&self.cluster.client(), vec![(1, client_url(current.host))]).await?;
+
+        if !self.cluster.is_single {
+            let host = current.host;
+            current.stop().await?;
+            self.cluster.is_single = true;
+            current = self.cluster.deploy(host).await?;
+        }
+        current = self.check_deployments(current, &mut writer).await?;
         self.check_progress(current, &mut writer).await
     }
 

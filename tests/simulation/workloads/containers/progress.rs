@@ -19,13 +19,7 @@ const STEP: Duration = Duration::from_millis(500);
 const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Platform {
-    pub(super) async fn check_progress(&mut self, mut current: Container, writer: &mut Writer) -> Result<()> {
-        if !self.cluster.is_single {
-            let host = current.host;
-            current.stop().await?;
-            self.cluster.is_single = true;
-            current = self.cluster.deploy(host).await?;
-        }
+    pub(super) async fn check_progress(&mut self, current: Container, writer: &mut Writer) -> Result<()> {
         let mut supervisors = vec![Supervisor::adopt(current)];
         for _ in 0..EPISODES {
             let last = supervisors[supervisors.len() - 1].host;

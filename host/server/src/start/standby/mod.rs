@@ -3,14 +3,17 @@
 //! - `responder`: a process records its start, and shows that it still works
 //! - `watch`: a process that does not serve waits until it should
 //! - `hold`: a start waits if starts like it keep failing
+//! - `presence`: a start finds out whether it is alone
 //!
 //! These only decide when a start begins. The start does the fencing.
 
 mod hold;
+mod presence;
 mod responder;
 mod watch;
 
 pub use hold::Hold;
+pub use presence::is_answered;
 pub use responder::Responder;
 pub use watch::{Vacancy, wait};
 

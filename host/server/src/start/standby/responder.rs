@@ -1,12 +1,13 @@
 //! Records an attempt to start, and answers the probes of standbys for as long as it makes progress or can serve.
 
 use super::hold::{self, Hold};
-use crate::credentials::Grant;
+use crate::credentials::{Credentials, Grant, record_keys};
 use crate::store_probe::retry;
 use crate::{Components, Settings};
 use futures_util::future::{join, join3};
 use headwater_metadata::Epoch;
 use headwater_node_api::Phase;
+use headwater_node_auth::KeyFile;
 use headwater_node_recovery::standby::{Answer, Declaration, Probe, Status};
 use headwater_node_recovery::starts::{StartRecord, Starts};
 use headwater_raft::internal::disk_stall;
@@ -30,6 +31,8 @@ const STREAMS_PER_SECOND: u64 = 10_000;
 /// A WAL that cannot be recovered does not make a start a failure.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// R2 and Google Cloud Storage accept about one write to a key per second, so this many failures are normal.
+const EXPECTED_FAILURES: u32 = 2;
 
 /// Speaks for one attempt. Cheap to clone.
 #[derive(Clone)]
@@ -38,6 +41,7 @@ pub struct Responder(Arc<Inner>);
 struct Inner {
     store: Store,
     grants: Vec<Grant>,
+    key_file: Option<KeyFile>,
     fingerprint: String,
     is_return: bool,
     /// The records that the attempt has found.
@@ -57,11 +61,13 @@ struct Declared {
 }
 
 impl Responder {
-    pub fn new(store: Store, settings: &Settings, grants: Vec<Grant>, is_return: bool) -> Responder {
+    pub fn new(store: Store, settings: &Settings, credentials: &Credentials, is_return: bool) -> Responder {
+        let grants = credentials.grants(settings);
         Responder(Arc::new(Inner {
             store,
             fingerprint: hold::fingerprint(settings, &grants),
             grants,
+            key_file: credentials.key_file.clone(),
             is_return,
             earlier: OnceLock::new(),
             node: OnceLock::new(),
@@ -153,8 +159,12 @@ impl Responder {
 
         self.update(|declared| declared.record.served = Some(epoch));
         let Some(Declared { record, .. }) = self.declared() else { return };
+        let mut failures = 0;
         while let Err(why) = self.unless_full(record.update(&self.0.store).await) {
-            tracing::warn!(%why, "cannot serve yet: recording this start in the store");
+            failures += 1;
+            if failures > EXPECTED_FAILURES {
+                tracing::warn!(%why, "cannot serve yet: recording this start in the store");
+            }
             parts.env.clock.sleep(RETRY_INTERVAL).await;
         }
     }
@@ -168,16 +178,21 @@ impl Responder {
         }
     }
 
-    /// Marks the start as complete if it has served. Returns false if that write fails.
+    /// Marks the start as complete if it has served, and updates its keys. Returns false if that write fails.
     pub async fn record_success(&self) -> bool {
-        let Some(Declared { mut record, .. }) = self.declared() else { return true };
-        if record.served.is_none() || record.is_complete {
+        let Some(Declared { record: stored, .. }) = self.declared() else { return true };
+        let mut record = StartRecord { is_complete: true, ..stored.clone() };
+        if let Some(file) = &self.0.key_file {
+            record_keys(file, &mut record);
+        }
+        if record.served.is_none() || record == stored {
             return true;
         }
 
-        record.is_complete = true;
         let is_written = record.update(&self.0.store).await.is_ok();
-        self.update(|declared| declared.record.is_complete |= is_written);
+        if is_written {
+            self.update(|declared| declared.record = record);
+        }
         is_written
     }
 
@@ -211,6 +226,11 @@ impl Responder {
 
         loop {
             store.env().clock.sleep(if is_starting { STARTING_INTERVAL } else { POLL_INTERVAL }).await;
+            if self.declared().is_some_and(|declared| declared.record.is_complete) {
+                // The `--jwks` file may have changed. After a failure, the next poll tries again.
+                self.record_success().await;
+            }
+
             let Ok(probe) = Probe::read(store).await else { continue };
             let Some(declared) = self.declared() else { continue };
             let Some(status) = self.status(&declared).await else { continue };
@@ -292,5 +312,6 @@ async fn can_serve(parts: &Components) -> bool {
     }
     matches!(*parts.phase.borrow(), Phase::Serving(_))
         && parts.metadata.holds_generation()
+        && parts.policies.can_route(&parts.metadata.view())
         && disk_stall(&parts.metadata).is_none()
 }

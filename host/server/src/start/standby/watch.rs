@@ -1,5 +1,6 @@
 //! Watches the process that serves, until this one should start instead.
 
+use super::presence::{Presence, Search};
 use super::{History, Hold};
 use crate::Settings;
 use crate::credentials::Credentials;
@@ -47,11 +48,7 @@ pub async fn wait(stores: &Stores, settings: &Settings, history: &mut History, h
     let env = stores.main.env();
     match hold {
         None => tracing::info!("standing by, to serve again if the later process disappears"),
-        Some(Hold { failures, remaining }) => tracing::warn!(
-            "the last {failures} starts with these settings have failed, so this one waits {} s before it replaces a \
-             process that works. Their logs name the cause. To start now, change a setting or stop the other containers",
-            remaining.as_secs()
-        ),
+        Some(_) => tracing::info!("earlier starts have failed; checking whether another process runs"),
     }
 
     history.vacancy = None;
@@ -62,6 +59,8 @@ pub async fn wait(stores: &Stores, settings: &Settings, history: &mut History, h
         settings,
         history,
         held_until,
+        unconfirmed: hold,
+        search: None,
         answer: None,
         silent_rounds: 0,
         unserved_rounds: 0,
@@ -70,7 +69,8 @@ pub async fn wait(stores: &Stores, settings: &Settings, history: &mut History, h
 
     let mut is_failing = false;
     for round in 0.. {
-        match watch.round(Probe { process, round, is_from_restore: false }).await {
+        let probe = Probe { process, round, is_from_restore: false, time_ms: Some(env.now_ms()) };
+        match watch.round(probe).await {
             Ok(true) => return,
             Ok(false) => is_failing = false,
             Err(error) => {
@@ -91,6 +91,9 @@ struct Watch<'a> {
     settings: &'a Settings,
     history: &'a mut History,
     held_until: Option<Duration>,
+    /// The hold, until another process has shown that it runs.
+    unconfirmed: Option<Hold>,
+    search: Option<Search>,
     answer: Option<Answer>,
     /// The rounds since `answer` has changed.
     silent_rounds: u32,
@@ -104,7 +107,13 @@ impl Watch<'_> {
     /// Returns whether to start.
     async fn round(&mut self, probe: Probe) -> Result<bool> {
         let store = &self.stores.main;
-        if probe.round.is_multiple_of(2) {
+        if self.is_alone(probe).await? {
+            tracing::info!("no other process runs; starting");
+            return Ok(true);
+        }
+
+        // After a restart, this process would take its own probes for those of a standby.
+        if probe.round.is_multiple_of(2) && self.unconfirmed.is_none() {
             probe.write(store).await?;
         }
         self.count(Answer::read(store).await?);
@@ -124,6 +133,7 @@ impl Watch<'_> {
             if self.history.is_overtaken {
                 if self.held_until.take().is_some() {
                     tracing::info!("a later deployment serves; standing by");
+                    self.unconfirmed = None;
                     self.count_again();
                     return Ok(false);
                 }
@@ -136,6 +146,31 @@ impl Watch<'_> {
         }
 
         Ok(is_suspect && self.take_vacancy(&starts).await?)
+    }
+
+    /// Returns true once it is known that a hold would protect nobody.
+    async fn is_alone(&mut self, probe: Probe) -> Result<bool> {
+        let Some(Hold { failures, remaining }) = self.unconfirmed else { return Ok(false) };
+        let store = &self.stores.main;
+        let search = match self.search {
+            Some(search) => search,
+            None => *self.search.insert(Search::begin(store, probe).await?),
+        };
+
+        match search.poll(store).await? {
+            Presence::Absent => return Ok(true),
+            Presence::Unknown => {}
+            Presence::Present => {
+                self.unconfirmed = None;
+                tracing::warn!(
+                    "the last {failures} starts with these settings have failed, so this one waits {} s before it \
+                     replaces a process that works. Their logs name the cause. To start now, change a setting or stop \
+                     the other containers",
+                    remaining.as_secs()
+                );
+            }
+        }
+        Ok(false)
     }
 
     fn count(&mut self, answer: Option<Answer>) {
