@@ -4,7 +4,12 @@ name: headwater
 x-node: &node
   image: localhost/headwater
   pull_policy: never
-  restart: on-failure
+  # A node exits with 0 when the engine stops, so `on-failure` would leave it down after a reboot.
+  restart: unless-stopped
+  healthcheck:
+    test: [CMD, headwater, probe, ready]
+    interval: 5s
+    start_period: 2m
   # Longer than --drain-timeout.
   stop_grace_period: 30s
   mem_limit: 1g
@@ -27,6 +32,9 @@ x-node: &node
     HEADWATER_PEER_TLS_CERT: /etc/headwater/tls.crt
     HEADWATER_PEER_TLS_KEY: /etc/headwater/tls.key
     HEADWATER_PEER_TLS_CA: /etc/headwater/ca.crt
+    # For admin commands that `docker compose exec` runs.
+    HEADWATER_ADMIN_URL: https://localhost:4537
+    HEADWATER_CA_FILE: /etc/headwater/ca.crt
     AWS_ENDPOINT: http://minio:9000
     AWS_ALLOW_HTTP: "true"
     AWS_ACCESS_KEY_ID: headwater
@@ -53,7 +61,7 @@ services:
     # Silo is a maintained fork of MinIO, whose own images are discontinued. It includes `mc`.
     image: &minio ${MINIO_IMAGE:-docker.io/pgsty/silo:RELEASE.2026-10-26T00-00-00Z}
     command: [server, /data]
-    restart: on-failure
+    restart: unless-stopped
     environment:
       MINIO_ROOT_USER: headwater
       MINIO_ROOT_PASSWORD: *password

@@ -29,6 +29,14 @@ struct LocalNode {
     url: String,
     admin: String,
     log: PathBuf,
+    env: BTreeMap<String, String>,
+}
+
+impl LocalNode {
+    /// Runs a command with only the node's variables, as an engine does in its container.
+    async fn exec(&self, args: &[String]) -> Result<String> {
+        output(Command::new(BINARY).env_clear().envs(&self.env).args(args)).await
+    }
 }
 
 impl Definition {
@@ -40,6 +48,8 @@ impl Definition {
             ("0.0.0.0:4537".to_owned(), admin.clone()),
             ("0.0.0.0:4637".to_owned(), peer.clone()),
             (format!("https://{}", self.client), format!("https://{client}")),
+            ("https://localhost:4537".to_owned(), format!("https://{admin}")),
+            (format!("https://{}", self.peer.replace(":4637", ":4537")), format!("https://{admin}")),
             (self.peer, peer),
         ]);
         let localize = |value: &str| {
@@ -58,13 +68,14 @@ impl Definition {
             }
         };
         let mut command = Command::new(BINARY);
-        command.env_clear().envs(minio.environment());
+        let mut env = minio.environment();
         for word in self.args.iter().flat_map(|arg| arg.splitn(2, '=')) {
             command.arg(localize(word)?);
         }
         for (name, value) in self.env.iter().filter(|(name, _)| !name.starts_with("AWS_")) {
-            command.env(name, localize(value)?);
+            env.insert(name.clone(), localize(value)?);
         }
+        command.env_clear().envs(&env);
         command.args(["--exit-with-stdin", "--evict-after", "20s"]).stdin(Stdio::piped());
         let child = command.stderr(fs::File::create(&log)?).kill_on_drop(true).spawn()?;
         Ok(LocalNode {
@@ -72,6 +83,7 @@ impl Definition {
             url: format!("https://{client}"),
             admin: format!("https://{admin}"),
             log,
+            env,
         })
     }
 }
@@ -104,6 +116,15 @@ async fn make_credentials(directory: &Path) -> Result<PathBuf> {
 
 /// Checks that the nodes form one cluster that speaks TLS and requires tokens.
 async fn check_cluster(directory: &Path, definitions: Vec<Definition>) -> Result<()> {
+    check_cluster_and_exec(directory, definitions, &[]).await
+}
+
+/// Also checks that each of `commands` succeeds in the container of each node.
+async fn check_cluster_and_exec(
+    directory: &Path,
+    definitions: Vec<Definition>,
+    commands: &[Vec<String>],
+) -> Result<()> {
     ensure!(definitions.len() == 3);
     let (minio, credentials) = (Minio::start(directory).await?, directory.join("credentials"));
     let start = |(index, it): (usize, Definition)| it.start(&minio, directory.join(format!("{index}.log")));
@@ -138,6 +159,10 @@ async fn check_cluster(directory: &Path, definitions: Vec<Definition>) -> Result
         let url = format!("{}/a/s?offset=-1", node.url);
         let (allowed, denied) = (curl(&url, &["-H", &bearer]).await?, curl(&url, &[]).await?);
         ensure!(allowed == "hello 200" && denied.ends_with("401"), "{allowed}, {denied}");
+
+        for args in commands {
+            eventually("a command in the container", || node.exec(args)).await?;
+        }
     }
     Ok(())
 }
@@ -188,9 +213,61 @@ fn the_helm_chart_renders_a_secured_cluster() {
             let host = format!("{name}.{}.apps.svc.cluster.local", text(&spec["serviceName"]));
             let (client, peer) = (format!("{host}:4437"), format!("{host}:4637"));
             let args = items(&container["args"]).map(expand).collect();
-            definitions.push(Definition { args, env: BTreeMap::new(), mounts, client, peer });
+            let variables = items(&container["env"]).filter(|it| it["value"].is_string());
+            let env = variables.map(|it| (text(&it["name"]), expand(&it["value"]))).collect();
+            definitions.push(Definition { args, env, mounts, client, peer });
         }
-        check_cluster(directory, definitions).await
+
+        let test = objects.iter().find(|it| it["metadata"]["annotations"]["helm.sh/hook"] == "test");
+        let test = test.context("no test")?;
+        let probe: Vec<_> = items(&test["spec"]["containers"][0]["args"]).map(text).collect();
+        ensure!(probe[..3] == ["probe", "ready", "--url=https://prod-headwater.apps.svc:4437"], "{probe:?}");
+        ensure!(test["metadata"]["labels"]["app.kubernetes.io/name"] == "headwater-test", "{test}");
+        let commands = [probe[..2].to_vec(), vec!["doctor".to_owned()]];
+        check_cluster_and_exec(directory, definitions, &commands).await
+    });
+}
+
+#[test]
+fn the_restore_job_is_rendered_on_request_with_the_settings_of_the_nodes() {
+    run(async {
+        let directory = tempfile::tempdir()?;
+        let values = [
+            "walStore.url=postgres://me@db/mine,postgres.passwordSecretName=login,store.secretName=bucket",
+            "serviceAccountName=identity,persistence.size=7Gi",
+            "restore.enabled=true,restore.extraArgs={--dry-run}",
+        ];
+        let release = helm(directory.path(), &["template", "prod"], &values[..2]).await?;
+        ensure!(!release.contains("kind: Job"), "{release}");
+        let upgrade = helm(directory.path(), &["template", "prod", "--is-upgrade"], &values).await;
+        ensure!(upgrade.is_err_and(|error| error.to_string().contains("only to `helm template`")));
+
+        let objects = parse_yaml(&helm(directory.path(), &["template", "prod"], &values).await?).await?;
+        let find = |kind: &'static str| objects.iter().find(|it| it["kind"] == kind).context(kind);
+        let set = &find("StatefulSet")?["spec"];
+        let job = &find("Job")?["spec"];
+        let claim = find("PersistentVolumeClaim")?;
+        ensure!(claim["metadata"]["name"] == "data-prod-headwater-1", "{claim}");
+        ensure!(claim["spec"] == set["volumeClaimTemplates"][0]["spec"], "{claim}");
+        ensure!(job["backoffLimit"] == 0);
+        ensure!(job["template"]["metadata"]["labels"]["app.kubernetes.io/name"] == "headwater-restore");
+
+        let node = &set["template"]["spec"];
+        let pod = &job["template"]["spec"];
+        ensure!(pod["serviceAccountName"] == "identity", "{pod}");
+        ensure!(pod["volumes"][0]["persistentVolumeClaim"]["claimName"] == claim["metadata"]["name"]);
+        ensure!(items(&pod["volumes"]).skip(1).eq(items(&node["volumes"])), "{pod}");
+        for key in ["image", "env", "envFrom", "volumeMounts"] {
+            ensure!(pod["containers"][0][key] == node["containers"][0][key], "{key}");
+        }
+
+        let args: Vec<_> = items(&pod["containers"][0]["args"]).map(text).collect();
+        for flag in ["--wal-store=", "--cluster-secret-file=", "--peer-tls-ca=", "--dry-run"] {
+            ensure!(args.iter().any(|arg| arg.starts_with(flag)), "{flag}: {args:?}");
+        }
+        // Fails at an unknown flag.
+        output(Command::new(BINARY).args(args).arg("--help")).await?;
+        Ok(())
     });
 }
 
@@ -221,6 +298,7 @@ fn the_helm_chart_takes_options_and_rejects_mistakes() {
         }
         for (value, expected) in [
             ("initialPolicy.config=x", "needs initialPolicy.component"),
+            ("restore.enabled=true", "set persistence.size"),
             ("store.url=", "set store.url"),
             ("store.url=file:///a", "url"),
             ("tls.enable=false", "enable"),
@@ -381,7 +459,24 @@ fn the_compose_file_describes_a_secured_cluster() {
                 peer: format!("{name}:4637"),
             });
         }
-        check_cluster(directory, definitions).await
+
+        let probe: Vec<_> = items(&file[0]["x-node"]["healthcheck"]["test"]).map(text).collect();
+        ensure!(probe == ["CMD", "headwater", "probe", "ready"], "{probe:?}");
+        let commands = [probe[2..].to_vec(), vec!["doctor".to_owned()]];
+        check_cluster_and_exec(directory, definitions, &commands).await
+    });
+}
+
+/// An engine that stops sends SIGTERM, so the servers exit with 0, after which `on-failure` starts nothing.
+#[test]
+fn compose_services_return_after_the_engine_restarts() {
+    run(async {
+        let file = parse_yaml(&fs::read_to_string(format!("{DEPLOY}/compose.yaml"))?).await?;
+        for (name, service) in file[0]["services"].as_object().context("no services")? {
+            let expected = if name == "bucket" { Value::Null } else { json!("unless-stopped") };
+            ensure!(service["restart"] == expected, "{name}: {}", service["restart"]);
+        }
+        Ok(())
     });
 }
 
