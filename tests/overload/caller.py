@@ -6,7 +6,7 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from servers import LOOPBACK
+from wire import LOOPBACK
 
 RETRIED = (429, 502, 503)
 

@@ -3,8 +3,7 @@
 import socket
 from contextlib import suppress
 
-from servers import LOOPBACK
-from wire import Dialer, Exchange, Pool, Request, Socket
+from wire import LOOPBACK, Dialer, Exchange, Pool, Request, Socket
 
 # Small, so that a stalled client takes little more than the head.
 LINE_READ = 1024

@@ -10,8 +10,7 @@ from collections.abc import Callable
 from enum import IntEnum
 
 from background import Background
-from servers import LOOPBACK
-from wire import Dialer, Exchange, Pool, Request
+from wire import LOOPBACK, Dialer, Exchange, Pool, Request
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 # The length and the type share the first word.

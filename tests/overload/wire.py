@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 from dataclasses import dataclass
 from typing import Self
 
-from servers import LOOPBACK
+LOOPBACK = "127.0.0.1"
 
 Headers = tuple[tuple[str, str], ...]
 
@@ -96,8 +96,9 @@ class Dialer:
     costs more than the transfer.
     """
 
-    def __init__(self, port: int) -> None:
-        self.port = port
+    def __init__(self, port: int, host: str = LOOPBACK, receive_buffer: int | None = None) -> None:
+        self.address = (host, port)
+        self.receive_buffer = receive_buffer
         self.epoll = select.epoll()
         self.sockets: dict[int, Socket] = {}
 
@@ -120,7 +121,9 @@ class Dialer:
     def connect(self) -> Socket:
         """Does not wait: sends are blocked until the connection is established, and report its failure."""
         opened = Socket()
-        opened.raw.connect_ex((LOOPBACK, self.port))
+        if self.receive_buffer:
+            opened.raw.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, self.receive_buffer)
+        opened.raw.connect_ex(self.address)
         self.sockets[opened.raw.fileno()] = opened
         self.epoll.register(opened.raw, select.EPOLLIN | select.EPOLLOUT | select.EPOLLET)
         return opened
