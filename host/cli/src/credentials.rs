@@ -120,7 +120,8 @@ mod tests {
         fn check(command: &Command) -> usize {
             let has = |flag| command.get_arguments().any(|arg| arg.get_long() == Some(flag));
             let connects = has("url") || (has("admin") && command.get_name() != "serve");
-            assert!(!connects || (has("ca-file") && has("token-file")), "{}", command.get_name());
+            let has_access = has("token-file") || command.get_name() == "probe";
+            assert!(!connects || (has("ca-file") && has_access), "{}", command.get_name());
             usize::from(connects) + command.get_subcommands().map(check).sum::<usize>()
         }
         assert!(check(&crate::Cli::command()) > 25);

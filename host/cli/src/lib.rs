@@ -19,6 +19,7 @@ mod confirm;
 mod copy;
 mod credentials;
 mod dev;
+mod helm;
 mod help;
 mod local_cluster;
 pub mod logging;
@@ -29,6 +30,7 @@ mod nesting;
 mod output;
 mod paths;
 mod policy;
+mod probe;
 mod recovery;
 mod rehearsal;
 mod remedy;
@@ -38,6 +40,7 @@ mod shutdown;
 mod stream;
 mod tenants;
 mod token;
+mod variables;
 
 use self::cluster::{doctor, upgrade};
 use self::help::{completions, version};
@@ -90,6 +93,12 @@ enum Command {
         #[command(flatten)]
         admin: client::AdminFlags,
     },
+    /// Check that a node is healthy, ready or started. Exits with 1 if it is not.
+    ///
+    /// Asks once, needs no token, and gives up after 4 s. Without a URL, it asks the node on this machine, and accepts
+    /// any certificate. It finds that node from HEADWATER_LISTEN, the configuration file or PORT, but cannot see the
+    /// flags of `serve`.
+    Probe(probe::ProbeArgs),
     /// Set the default TTL, retention and close timer of new streams, by prefix.
     Defaults(defaults::DefaultsArgs),
     /// Show the streams, retained bytes and quotas of each segment below a prefix.
@@ -130,13 +139,20 @@ pub fn main() -> ExitCode {
     let definition = match serve::arguments::complete(&Env::real(), Cli::command(), &mut arguments) {
         Ok(definition) => definition,
         Err(e) => {
+            variables::print(&variables::all());
             report(&e);
             return Exit::Usage.into();
         }
     };
-    let cli = match parse(definition, arguments) {
+    let cli = match parse(definition, arguments.clone()) {
         Ok(cli) => cli,
         Err(e) => {
+            if e.use_stderr() {
+                variables::print(&variables::all());
+            }
+            if let Some(variable) = variables::rejected(&Cli::command(), &arguments, &e) {
+                note!("headwater: cannot use the variable {variable}");
+            }
             // An unusable store is not a usage error, however early it is found.
             if let Some(error) =
                 e.source().and_then(Error::source).and_then(|it| it.downcast_ref::<StoreError>())
@@ -179,16 +195,30 @@ fn parse(definition: clap::Command, arguments: Vec<OsString>) -> Result<Cli, cla
 }
 
 async fn run(command: Command) -> ExitCode {
+    // A node reports its variables in its log.
+    if matches!(command, Command::Serve(_)) {
+        return dispatch(command).await.unwrap_or_else(fail);
+    }
+
+    variables::print(&variables::quoted());
+    let result = dispatch(command).await;
+    // `NAME= command` is a common way to turn a variable off, so that is worth a warning only after a failure.
+    if result.is_err() {
+        variables::print(&variables::empty());
+    }
+    result.unwrap_or_else(fail)
+}
+
+async fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
     let env = Env::real();
     let running = match command {
         Command::Dev(args) => dev::run(args, env).boxed_local(),
         Command::Serve(args) => serve::run(*args, env).boxed_local(),
-        Command::Stream(command) => {
-            return stream::run(command, env).boxed_local().await.unwrap_or_else(fail);
-        }
+        Command::Stream(command) => return stream::run(command, env).boxed_local().await,
         Command::Copy(args) => copy::run(*args, env).boxed_local(),
         Command::Cluster(command) => cluster::run(command, env).boxed_local(),
         Command::Doctor { survive, admin } => doctor::run(admin, survive, env).boxed_local(),
+        Command::Probe(args) => probe::run(args, env).boxed_local(),
         Command::Defaults(args) => defaults::run(args, env).boxed_local(),
         Command::Usage(args) => usage::run(args, env).boxed_local(),
         Command::Quota(args) => quota::run(args, env).boxed_local(),
@@ -201,9 +231,9 @@ async fn run(command: Command) -> ExitCode {
         Command::Verify(args) => verify::run(args, env).boxed_local(),
         Command::Policy(args) => policy::run(args, env).boxed_local(),
         Command::Bench(args) => bench::run(*args, env).boxed_local(),
-        Command::Completions(args) => return completions::run(&args, Cli::command()).into(),
+        Command::Completions(args) => return Ok(completions::run(&args, Cli::command()).into()),
     };
-    running.await.map_or_else(fail, ExitCode::from)
+    running.await.map(ExitCode::from)
 }
 
 fn fail(error: anyhow::Error) -> ExitCode {
@@ -228,5 +258,6 @@ fn print_usage(error: &clap::Error) {
 fn report(error: &anyhow::Error) {
     // Errors can quote untrusted text, such as names in a component.
     let is_unprintable = |c: char| output::format::is_unprintable(c) && c != '\n';
-    note!("headwater: {}", format!("{error:#}").replace(is_unprintable, "\u{fffd}"));
+    let message = helm::with_restore_steps(format!("{error:#}"));
+    note!("headwater: {}", message.replace(is_unprintable, "\u{fffd}"));
 }

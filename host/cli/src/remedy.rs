@@ -31,6 +31,14 @@ pub fn connection(error: &Error) -> anyhow::Error {
     anyhow!("{error}{}", for_certificate(error))
 }
 
+/// Explains a failure to reach a node with `headwater probe`.
+pub fn probe(error: &Error) -> anyhow::Error {
+    if error.is_first_refusal() {
+        return anyhow!("{error}; if the node listens elsewhere, select it with --url URL");
+    }
+    connection(error)
+}
+
 fn for_node(error: &Error, url_flag: &str) -> String {
     if error.is_first_refusal() {
         return format!("; start a local cluster with `headwater dev`, or select a node with {url_flag} URL");

@@ -13,12 +13,16 @@ static GIVEN: LazyLock<Vec<String>> = LazyLock::new(|| {
 });
 
 /// The secrets that were given to this process in place of their files, including those of the stores' libraries.
+/// Also quoted connection strings, in which no parser finds the password.
 static MISPLACED: LazyLock<Vec<String>> = LazyLock::new(|| {
     let mut secrets = Vec::new();
     for (name, value) in std::env::vars_os() {
-        if names_secret_file(&name.to_string_lossy()) && secret::is_misplaced(&Env::real(), Path::new(&value))
-        {
-            secrets.push(value.to_string_lossy().into_owned());
+        let text = value.to_string_lossy();
+        let is_misplaced = names_secret_file(&name.to_string_lossy())
+            && secret::is_misplaced(&Env::real(), Path::new(&value));
+        let has_password = crate::variables::unquote(&text).is_some_and(|inner| inner.contains("password"));
+        if is_misplaced || has_password {
+            secrets.push(text.into_owned());
         }
     }
     secrets

@@ -32,6 +32,7 @@ mod store_probe;
 mod tls;
 mod wal_store;
 
+pub use headwater_node_admin::TemporaryData;
 pub use headwater_node_control::used_memory;
 pub use initial_policy::PolicyFlags;
 pub use memory::MemoryLimit;

@@ -5,7 +5,7 @@
 //!
 //! - `pem`, `validity`, `config`: turn files into validated rustls configurations
 //! - `certificate`: keeps the current configuration and reloads it
-//! - `handshake`, `client`, `peer`: accept and open connections
+//! - `handshake`, `client`, `peer`, `unverified`: accept and open connections
 
 mod certificate;
 mod client;
@@ -13,9 +13,11 @@ mod config;
 mod handshake;
 mod peer;
 mod pem;
+mod unverified;
 mod validity;
 
 pub use certificate::{Certificate, CertificateStatus};
 pub use client::https_listener;
 pub use config::{Files, Role};
 pub use peer::{PeerMode, peer_env};
+pub use unverified::unverified_env;

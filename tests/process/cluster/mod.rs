@@ -6,6 +6,7 @@ mod backup;
 mod bench;
 mod commands;
 mod config_file;
+mod container;
 mod credentials;
 mod damage;
 mod deploy;

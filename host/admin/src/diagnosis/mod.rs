@@ -31,7 +31,7 @@ mod text;
 mod wal_store_rule;
 
 pub use label_rule::shell_word;
-pub use notices::Notices;
+pub use notices::{Notices, TemporaryData};
 pub use observe::{Diagnosis, DiagnosisSources};
 pub use survey::{is_stale, survey};
 pub use tenant_rules::failing_subscriptions;

@@ -17,6 +17,16 @@ pub struct Notices {
     unrepaired: Mutex<Option<String>>,
     /// The name of each secret, and what is wrong with it.
     weak_secrets: Mutex<BTreeSet<(&'static str, &'static str)>>,
+    temporary_data: Mutex<Option<TemporaryData>>,
+}
+
+/// Describes a data directory that has fallen back to a temporary one.
+#[derive(Clone, Debug)]
+pub struct TemporaryData {
+    /// Where it is, and why.
+    pub message: String,
+    /// What the operator can do.
+    pub remedy: String,
 }
 
 struct Loss {
@@ -42,6 +52,11 @@ impl Notices {
         self.weak_secrets.lock().insert((name, reason));
     }
 
+    /// Reports that the data directory has fallen back to a temporary one, or that it has not.
+    pub fn set_temporary_data(&self, fallback: Option<TemporaryData>) {
+        *self.temporary_data.lock() = fallback;
+    }
+
     /// Dates a new loss, and forgets an old one.
     pub(super) fn sample(&self, now: Duration) {
         let mut latest = self.latest_loss.lock();
@@ -55,7 +70,12 @@ impl Notices {
     pub(super) fn findings(&self, now: Duration) -> Vec<Finding> {
         self.sample(now);
         let loss = self.unrepaired_finding().or_else(|| self.loss_finding(now));
-        loss.into_iter().chain(self.secrets_finding()).collect()
+        loss.into_iter().chain(self.secrets_finding()).chain(self.data_finding()).collect()
+    }
+
+    fn data_finding(&self) -> Option<Finding> {
+        let TemporaryData { message, remedy } = self.temporary_data.lock().clone()?;
+        Some(warning("data_directory_temporary", message, remedy))
     }
 
     fn unrepaired_finding(&self) -> Option<Finding> {

@@ -18,7 +18,10 @@ pub const GROUPS: Groups = &[
         "Use streams",
         &["create", "append", "run", "renew", "close", "read", "tail", "head", "ls", "delete", "copy"],
     ),
-    ("Inspect a cluster", &["cluster", "doctor", "nodes", "top", "stream", "explain", "subscriptions"]),
+    (
+        "Inspect a cluster",
+        &["cluster", "doctor", "probe", "nodes", "top", "stream", "explain", "subscriptions"],
+    ),
     ("Manage nodes", &["slots", "label", "drain", "undrain", "evict", "remove", "readmit", "upgrade"]),
     ("Place streams on nodes", &["transfer", "rebalance", "policy"]),
     ("Retain and erase stream data", &["retain", "trim", "defaults", "purge", "erasure"]),

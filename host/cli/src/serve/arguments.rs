@@ -1,15 +1,12 @@
 //! Completes the command line of `serve` before it is parsed: from `--config`, and then with the defaults of `--single`.
 
-use super::config_file;
+use super::{config_file, data_directory};
 use anyhow::Result;
 use clap::{ArgMatches, Command};
 use headwater_env::Env;
 use headwater_node_server::secret::Variables;
 use headwater_node_server::{Platform, SingleDefaults};
-use rustix::fs::{Access, access};
 use std::ffi::OsString;
-
-const DATA_DIRECTORY: &str = "headwater-data";
 
 /// Adds the settings of a file to `arguments`, and returns the definition to parse them with. Leaves other commands
 /// as they are.
@@ -34,20 +31,13 @@ fn parse_leniently(serve: &Command, arguments: &[OsString]) -> Option<ArgMatches
     serve.clone().ignore_errors(true).try_get_matches_from(&arguments[1..]).ok()
 }
 
-fn platform() -> Platform {
+/// What the defaults of `--single` take from the environment of this process.
+pub fn platform() -> Platform {
     Platform {
         secrets: Variables::read(),
         port: std::env::var_os("PORT").map(|port| port.to_string_lossy().into_owned()),
         // On Fly.io, the host's name does not resolve to its address in the private network.
         private_ip: std::env::var("FLY_PRIVATE_IP").ok().and_then(|ip| ip.parse().ok()),
-        data: data_directory(),
+        data: data_directory::default().display().to_string(),
     }
-}
-
-/// The working directory of our image is writable. In other images, a user can often write only to `/tmp`.
-fn data_directory() -> String {
-    if access(DATA_DIRECTORY, Access::WRITE_OK).is_ok() || access(".", Access::WRITE_OK).is_ok() {
-        return DATA_DIRECTORY.to_owned();
-    }
-    std::env::temp_dir().join(DATA_DIRECTORY).display().to_string()
 }

@@ -1,11 +1,12 @@
 //! `headwater serve`: runs a node.
 
 pub mod arguments;
-mod config_file;
+pub mod config_file;
+mod data_directory;
 
-use crate::logging;
 use crate::output::out;
 use crate::shutdown::{handle_signals, stdin_closed};
+use crate::{logging, variables};
 use clap::Args;
 use headwater_env::Env;
 use headwater_node_api::Exit;
@@ -25,22 +26,23 @@ pub struct ServeCommand {
 /// Runs a node until it is signalled or loses its session.
 pub async fn run(ServeCommand { mut settings, config: _ }: ServeCommand, env: Env) -> anyhow::Result<Exit> {
     settings.secrets = secret::Variables::read();
-    settings.check()?;
+    settings.temporary_data = data_directory::fallback(&settings);
+    settings.check().inspect_err(|_| variables::print(&variables::all()))?;
     if settings.process.dump_config {
+        variables::print(&variables::all());
         out!("{:#}", settings.dump(&env)?);
         return Ok(Exit::Done);
     }
+
     settings.process.memory_limit = settings.process.memory_limit.resolve(&env);
     headwater_env::stderr::start_queue();
     headwater_env::task::exit_on_critical_panic();
     logging::init(settings.telemetry.log_format);
     let signalled = handle_signals(|message| tracing::info!("{message}"));
-    if let Some(warning) =
-        crate::nesting::data_directory_warning(&settings.storage.store, &settings.node.data)
-    {
-        tracing::warn!("{warning}");
-    }
+    log_variables();
+    log_data_directory(&settings);
     crate::memory::manage(&env, settings.process.memory_limit.budget().limit());
+
     let with_stdin = settings.process.exit_with_stdin;
     let stop = Box::pin(async move {
         tokio::select! {
@@ -48,5 +50,30 @@ pub async fn run(ServeCommand { mut settings, config: _ }: ServeCommand, env: En
             () = stdin_closed(), if with_stdin => tracing::info!("stdin closed, shutting down"),
         }
     });
-    headwater_node_server::run(settings, env, None, stop).await
+    let data = settings.node.data.clone();
+    let fallback = settings.temporary_data.clone();
+    let result = headwater_node_server::run(settings, env, None, stop).await;
+    result.map_err(|error| data_directory::explain(error, &data, fallback))
+}
+
+fn log_variables() {
+    let warnings = variables::all();
+    // A quoted or empty HEADWATER_LOG would hide the warning about itself.
+    if !tracing::enabled!(tracing::Level::WARN) {
+        return variables::print(&warnings);
+    }
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
+}
+
+fn log_data_directory(settings: &Settings) {
+    let data = &settings.node.data;
+    tracing::info!(path = %data_directory::absolute(data).display(), "using the data directory");
+    if let Some(fallback) = &settings.temporary_data {
+        tracing::warn!("{}; {}", fallback.message, fallback.remedy);
+    }
+    if let Some(warning) = crate::nesting::data_directory_warning(&settings.storage.store, data) {
+        tracing::warn!("{warning}");
+    }
 }

@@ -235,6 +235,8 @@ pub struct Explicit {
     pub auth: bool,
     /// A `*` then lifts `--loopback-only`.
     pub cors_origin: bool,
+    /// A temporary directory is then no reason for a warning.
+    pub data: bool,
 }
 
 impl FromArgMatches for Explicit {
@@ -246,6 +248,7 @@ impl FromArgMatches for Explicit {
             voters: is_set("voters"),
             auth: is_set("auth"),
             cors_origin: is_set("cors_origin"),
+            data: is_set("data"),
         })
     }
 

@@ -46,6 +46,10 @@ pub struct Settings {
     #[arg(skip)]
     #[serde(skip)]
     pub secrets: crate::secret::Variables,
+    /// Set if the default of `--data` has fallen back to a temporary directory.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub temporary_data: Option<crate::TemporaryData>,
     /// Identity and capacity of the node.
     #[command(flatten, next_help_heading = "Node")]
     #[serde(flatten)]

@@ -25,6 +25,20 @@ pub struct Platform {
     pub data: String,
 }
 
+impl Platform {
+    /// The default port of the client listener.
+    pub fn client_port(&self) -> Result<u16, ConfigError> {
+        match self.port.as_deref().map(str::trim) {
+            None | Some("") => Ok(DEFAULT_PORT),
+            Some(text) => text.parse().map_err(|_| {
+                ConfigError(format!(
+                    "invalid PORT {text:?}: expected a port number; correct it, or set --listen"
+                ))
+            }),
+        }
+    }
+}
+
 /// Default values, by the id of their flag.
 #[derive(Debug)]
 pub struct SingleDefaults(Vec<(&'static str, String)>);
@@ -38,12 +52,12 @@ impl SingleDefaults {
         let mut defaults = vec![
             ("auto_restore", "true".to_owned()),
             ("node_id", "1".to_owned()),
-            ("data", platform.data),
+            ("data", platform.data.clone()),
             ("auth", "required".to_owned()),
             ("drain_timeout", "3s".to_owned()),
         ];
         if given.value_source("listen") == Some(ValueSource::DefaultValue) {
-            defaults.push(("listen", format!("[::]:{}", parse_port(platform.port.as_deref())?)));
+            defaults.push(("listen", format!("[::]:{}", platform.client_port()?)));
         }
         if platform.secrets.admin_token.is_some() || given.get_one::<PathBuf>("admin_token_file").is_some() {
             defaults.push(("admin", "[::]:4537".to_owned()));
@@ -74,14 +88,5 @@ impl SingleDefaults {
         // clap takes only static text.
         let value: &'static str = value.clone().leak();
         arg.required(false).default_value(value)
-    }
-}
-
-fn parse_port(variable: Option<&str>) -> Result<u16, ConfigError> {
-    match variable.map(str::trim) {
-        None | Some("") => Ok(DEFAULT_PORT),
-        Some(text) => text.parse().map_err(|_| {
-            ConfigError(format!("invalid PORT {text:?}: expected a port number; correct it, or set --listen"))
-        }),
     }
 }

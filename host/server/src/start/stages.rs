@@ -146,6 +146,7 @@ pub(crate) async fn run_stages(
     for (name, reason) in credentials.weak {
         parts.notices.weak_secret(name, reason);
     }
+    parts.notices.set_temporary_data(parts.settings.temporary_data.clone());
 
     let archiver = Archiver::new(storage.archive, parts.metadata.clone());
     let audit = Audit::new(parts.clone(), archiver.clone(), generation);

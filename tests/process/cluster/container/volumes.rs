@@ -1,0 +1,58 @@
+//! Data directories that the node cannot write.
+
+use super::{Container, expect_text};
+use anyhow::{Result, ensure};
+use headwater_harness::run;
+use rustix::process::geteuid;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+
+fn with_unwritable_volume() -> Result<Container> {
+    let mut container = Container::new()?;
+    // Permissions bind root only without its capabilities.
+    if geteuid().is_root() {
+        container
+            .entrypoint
+            .splice(..0, ["setpriv", "--bounding-set=-dac_override", "--inh-caps=-dac_override"]);
+    }
+    fs::set_permissions(container.path("volume"), Permissions::from_mode(0o555))?;
+    Ok(container)
+}
+
+#[test]
+fn an_unwritable_volume_is_a_warning_in_the_log_and_in_doctor() {
+    run(async {
+        let mut container = with_unwritable_volume()?;
+        let data = container.path("tmp/headwater-data");
+        let warning = format!("{} is not writable by uid {}", container.path("volume"), geteuid().as_raw());
+
+        let mut node = container.start("").await?;
+        expect_text(&container.log(), &format!("using the data directory path={data}"))?;
+        expect_text(&container.log(), &warning)?;
+        let problems = container.wait_for("doctor --json").await?;
+        expect_text(&problems, "data_directory_temporary")?;
+        expect_text(&problems, &warning)?;
+        // This closes its stdin, which stops it.
+        node.wait().await?;
+
+        container.set("HEADWATER_DATA", data);
+        let _node = container.start("").await?;
+        ensure!(!container.log().contains(&warning), "{}", container.log());
+        Ok(())
+    });
+}
+
+#[test]
+fn an_unwritable_data_directory_is_an_error_that_names_the_uid() {
+    run(async {
+        let container = with_unwritable_volume()?;
+        fs::set_permissions(container.path("tmp"), Permissions::from_mode(0o555))?;
+
+        let remedy =
+            format!("{} is the node's volume, make uid {} ", container.path("volume"), geteuid().as_raw());
+        for line in ["serve", "serve --data data"] {
+            expect_text(&container.exec(line, 1).await?, &remedy)?;
+        }
+        Ok(())
+    });
+}
