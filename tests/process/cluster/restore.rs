@@ -107,6 +107,47 @@ fn restore_is_suggested_and_needs_confirmation() {
 }
 
 #[test]
+fn the_charts_job_is_suggested_and_refuses_while_any_node_responds() {
+    run(async {
+        let steps = "docs/kubernetes.md#restore";
+        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
+        let [first, second, survivor] = [1, 2, 3].map(|id| cluster.node(id));
+        placed_stream(&cluster, first, "/a").await?;
+        cluster.kill_all().await?;
+        for node in cluster.nodes() {
+            node.configure(|it| it.env.extend([("HEADWATER_HELM_RELEASE".into(), "prod".into())]));
+        }
+        first.wipe()?;
+        second.wipe()?;
+
+        cluster.nodes().iter().try_for_each(Node::spawn)?;
+        eventually("the log to name the steps", || async {
+            ensure!(first.log_since_start().contains(steps));
+            Ok(())
+        })
+        .await?;
+        first.kill().await?;
+        second.kill().await?;
+        first.wipe()?;
+        second.wipe()?;
+
+        let refusal = expect_exit(first.restore(&["--yes"], "").await?, 1)?;
+        ensure!(refusal.contains("node 3 still responds") && refusal.contains(steps), "{refusal}");
+        ensure!(!first.settings().data.exists(), "the data directory was created");
+        survivor.kill().await?;
+        expect_exit(first.restore(&["--yes"], "").await?, 0)?;
+
+        // Its volume was not set aside.
+        survivor.spawn()?;
+        survivor.wait_exit(headwater_harness::REQUEST_TIMEOUT).await?;
+        ensure!(survivor.log_since_start().contains(steps), "{}", survivor.last_lines(10));
+        survivor.wipe()?;
+        cluster.start_all().await?;
+        reads_everywhere(&cluster, "/a", b"first of /a\n").await
+    });
+}
+
+#[test]
 fn verify_backup_and_restore_read_a_wal_store_in_postgres() {
     run(async {
         let database = Postgres::start().await?;

@@ -2,6 +2,7 @@
 
 use super::store::{open_source, persistent_url};
 use crate::confirm::confirm;
+use crate::helm;
 use crate::nesting::data_directory_warning;
 use crate::output::format::sanitize;
 use crate::output::{out, print_json};
@@ -73,6 +74,9 @@ pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
 
     let plan = Restore::plan(args.peer_tls.connector(&env)?, stores, options, &progress);
     let mut restore = reporter.during(Box::pin(plan)).await?;
+    if helm::is_in_chart() {
+        helm::check_all_stopped(&restore).await?;
+    }
     for damage in restore.missing_wals() {
         note!("the WAL directory {}", sanitize(&damage.to_string()));
     }
@@ -114,17 +118,23 @@ pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
             progress("waiting for any surviving nodes to stop");
             env.clock.sleep(SURVIVOR_GRACE).await;
         }
-        say(&format!(
-            "Restored into {}. Start node {node} with `headwater serve`, using the same --store, --data and \
-             --node-id.\nThen start the other nodes with empty data directories.",
-            args.data.display()
-        ));
+        say(&format!("Restored into {}. {}", args.data.display(), next_steps(node)));
     }
 
     if args.json {
         print_json(&json!({ "restored": !args.dry_run, "loss": loss }));
     }
     Ok(Exit::Done)
+}
+
+fn next_steps(node: NodeId) -> String {
+    if helm::is_in_chart() {
+        return format!("Delete this Job and start the pods, as in {}.", helm::RESTORE_STEPS);
+    }
+    format!(
+        "Start node {node} with `headwater serve`, using the same --store, --data and --node-id.\n\
+         Then start the other nodes with empty data directories."
+    )
 }
 
 fn describe(restore: &Restore, node: NodeId, say: &impl Fn(&str)) {
