@@ -39,6 +39,8 @@ impl Guarded {
 }
 
 impl AsyncRead for Guarded {
+    /// Most polls find no input, so they should not pay for the scanner's stack frame.
+    #[inline]
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -156,6 +158,7 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0";
 
 impl Framing {
     /// Scans input. Returns true if it invalidated a byte.
+    #[inline(never)]
     fn follow(&mut self, bytes: &mut [u8]) -> bool {
         let invalidated = self.scan(bytes);
         self.position = self.position.wrapping_add(bytes.len());
@@ -190,7 +193,13 @@ impl Framing {
             }
             if self.at == At::Ignored {
                 let Some(length) = memchr::memchr(b'\n', &bytes[next..]) else { break };
-                next += length;
+                next += length + 1;
+                self.at = At::Line;
+                continue;
+            }
+            if let At::Length(length) = self.at {
+                next += self.pass_length(length, &bytes[next..]);
+                continue;
             }
 
             if self.step(bytes[next], next) {
@@ -206,12 +215,31 @@ impl Framing {
     fn pass_name(&mut self, line: &[u8]) -> usize {
         let Some(start @ [b'c' | b'C', ..]) = line.get(..CONTENT_LENGTH.len()) else { return 0 };
         let colon = CONTENT_LENGTH.len() - 1;
-        if start[colon] == b':' && start.eq_ignore_ascii_case(CONTENT_LENGTH) {
+        let is_usual_spelling = start == b"Content-Length:" || start == CONTENT_LENGTH;
+        if is_usual_spelling || (start[colon] == b':' && start.eq_ignore_ascii_case(CONTENT_LENGTH)) {
             self.at = At::LengthName(colon);
             return colon;
         }
         self.at = At::Ignored;
         0
+    }
+
+    /// Continues the value of `Content-Length`, up to the end of its line. Returns how many bytes it has passed.
+    fn pass_length(&mut self, mut length: u64, bytes: &[u8]) -> usize {
+        for (index, &byte) in bytes.iter().enumerate() {
+            match byte {
+                b'0'..=b'9' => length = length.saturating_mul(10).saturating_add(u64::from(byte - b'0')),
+                b'\n' => {
+                    self.head.length = Some(length);
+                    self.at = At::Line;
+                    return index + 1;
+                }
+                // hyper rejects an invalid length.
+                _ => {}
+            }
+        }
+        self.at = At::Length(length);
+        bytes.len()
     }
 
     fn skip(&mut self, bytes: u64) {
@@ -264,18 +292,13 @@ impl Framing {
                 }
                 At::EncodingName(seen + 1)
             }
-            (At::Preface(_) | At::Line | At::LengthName(_) | At::EncodingName(_) | At::Ignored, _) => {
-                if byte == b'\n' { At::Line } else { At::Ignored }
+            (At::Preface(_) | At::Line | At::LengthName(_) | At::EncodingName(_), _) => {
+                if byte == b'\n' {
+                    At::Line
+                } else {
+                    At::Ignored
+                }
             }
-            (At::Length(length), b'\n') => {
-                self.head.length = Some(length);
-                At::Line
-            }
-            (At::Length(length), b'0'..=b'9') => {
-                At::Length(length.saturating_mul(10).saturating_add(u64::from(byte - b'0')))
-            }
-            // hyper rejects an invalid length.
-            (At::Length(length), _) => At::Length(length),
             (At::Size(size), _) if byte.is_ascii_hexdigit() => {
                 let digit = u64::from(char::from(byte).to_digit(16).unwrap_or_default());
                 match size.checked_mul(16) {
@@ -298,7 +321,8 @@ impl Framing {
             (At::Trailer(Trailer::LineEnd), b'\n') => At::Trailer(Trailer::Start),
             (At::Trailer(Trailer::End), b'\n') => At::Between,
             (At::Trailer(_), _) => At::Lost,
-            (at @ (At::Body(_) | At::Chunk(_) | At::Lost), _) => at,
+            // `scan` passes these itself.
+            (at @ (At::Ignored | At::Length(_) | At::Body(_) | At::Chunk(_) | At::Lost), _) => at,
         };
         false
     }
@@ -341,12 +365,14 @@ mod tests {
         "\r\nPOST / HTTP/1.1\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n",
         "PUT / HTTP/1.1\r\nContent-Length-Hint: 9\r\nTE: trailers\r\nTransfer-Encoding: chunked\r\n\r\nA\r\n0123456789\r\n0\r\n\r\n",
         "PUT / HTTP/1.1\nContent-Type: transfer-encoding:\nContent-Length:  10 \n\n0123456789",
+        "POST / HTTP/1.1\r\nCONTENT-length: 2\r\n\r\nhe",
         // A body that looks like a head.
         "POST / HTTP/1.1\r\nContent-Length: 69\r\n\r\nGET / HTTP/1.1\r\nTransfer-Encoding: chunked\r\nContent-Length: 3\r\n\r\n1234",
     ];
     const BOTH: &[&str] = &[
         "POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\nContent-Length: 5\r\n\r\n",
         "POST / HTTP/1.1\r\ncontent-length: 5\r\nTRANSFER-ENCODING: chunked\r\n\r\n",
+        "POST / HTTP/1.1\r\nCONTENT-length: 5\r\nTransfer-Encoding: chunked\r\n\r\n",
         "POST / HTTP/1.1\r\nContent-Length: x\r\nhost: a\r\nTransfer-Encoding: chunked\r\n\r\n",
     ];
 

@@ -171,7 +171,7 @@ impl Frontend {
         let is_read = head.method == Method::GET && !response.status().is_client_error();
         let is_crowding = is_read && self.close_if_crowding();
         // An SSE client may have vanished, so do not keep its connection.
-        let is_sse = response.headers().get(header::CONTENT_TYPE) == Some(&response::EVENT_STREAM);
+        let is_sse = is_read && response.headers().get(header::CONTENT_TYPE) == Some(&response::EVENT_STREAM);
         let is_displaced = exchange.reader.as_ref().is_some_and(|reader| reader.is_displaced());
         if (is_sse || is_displaced || is_crowding) && head.version < Version::HTTP_2 {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
