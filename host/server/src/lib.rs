@@ -34,6 +34,7 @@ mod wal_store;
 
 pub use headwater_node_admin::TemporaryData;
 pub use headwater_node_control::used_memory;
+pub use headwater_raft::DirError;
 pub use initial_policy::PolicyFlags;
 pub use memory::MemoryLimit;
 pub use process::run;
@@ -49,7 +50,7 @@ use headwater_env::{BoxFuture, Listener};
 use headwater_metadata::Epoch;
 use headwater_node_api::{Exit, Phase};
 use headwater_node_traces::Exporter;
-use headwater_raft::{DirError, Fatal, StartError};
+use headwater_raft::{Fatal, StartError};
 use headwater_store::StoreError;
 use std::future::Future;
 use std::io;
