@@ -61,6 +61,11 @@ fn the_example_for_rules_separates_tenants() {
 }
 
 #[test]
+fn routing_decisions_are_listed_as_text() {
+    run_script("routes", 2);
+}
+
+#[test]
 fn streams_are_searched_tailed_as_text_and_transferred() {
     run_script("streams", 2);
 }

@@ -860,6 +860,11 @@ async fn cover_policies(coverage: &mut AdminCoverage, node: &Node) -> Result<()>
         coverage.call(node, 422, "POST", path, json!({ "digest": "highest-id", "config": "x" })).await?;
     }
     coverage.call(node, 200, "GET", "/admin/policy-failures", Value::Null).await?;
+    coverage.call(node, 200, "GET", "/admin/policy-routes?limit=10", Value::Null).await?;
+    coverage.call(node, 400, "GET", "/admin/policy-routes?limit=all", Value::Null).await?;
+    for (status, name) in [(200, "highest-id"), (404, "unknown"), (409, "native")] {
+        coverage.call(node, status, "GET", &format!("/admin/policies/{name}/component"), Value::Null).await?;
+    }
     coverage.call(node, 400, "POST", SHADOW, json!({})).await?;
     coverage.call(node, 404, "POST", SHADOW, digest("unknown")).await?;
     coverage.call(node, 409, "POST", SHADOW, digest("least-ratio")).await?;

@@ -4,9 +4,9 @@ use crate::extract::PathParam;
 use crate::openapi::{self, NotFound};
 use crate::resources::{
     activation, balance, cluster, defaults, erasure, events, explain, health, metrics, nodes, pins,
-    placements, policies, policy_failures, preview, problems, purge, rebalance, rehearsal, removal,
-    retention, role, shadow, shipped, simulation, streams, subscriptions, tail, tenants, tokens, top,
-    traffic, transfers, upgrade,
+    placements, policies, policy_failures, policy_routes, preview, problems, purge, rebalance, rehearsal,
+    removal, retention, role, shadow, shipped, simulation, streams, subscriptions, tail, tenants, tokens,
+    top, traffic, transfers, upgrade,
 };
 use crate::router::RouteTable;
 use crate::{Body, Problem, body};
@@ -49,7 +49,9 @@ pub fn table() -> RouteTable {
             routes!(explain::scenario),
             routes!(policies::list),
             routes!(policies::push, policies::remove),
+            routes!(policies::component),
             routes!(policy_failures::list),
+            routes!(policy_routes::list),
             routes!(activation::activate),
             routes!(activation::rollback),
             routes!(shadow::report, shadow::start, shadow::stop),

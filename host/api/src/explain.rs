@@ -1,6 +1,7 @@
 //! `/admin/explain`.
 
 use crate::query::unknown_parameter;
+use crate::routes::RouteDecision;
 use crate::streams::Stream;
 use crate::string_enum::string_enum;
 use serde::{Deserialize, Serialize};
@@ -28,6 +29,9 @@ pub struct Explanation {
     /// Whether the stream could be on the node that the query names. Null if it names none.
     #[serde(default)]
     pub node: Option<NodeExplanation>,
+    /// What routing rejected in the last hour, in the classes of requests that have this name. Up to 20.
+    #[serde(default)]
+    pub rejections: Vec<RouteDecision>,
 }
 
 /// Why a stream could or could not be on a node.

@@ -31,6 +31,7 @@ pub mod rebalance;
 pub mod rehearsal;
 pub mod removal;
 pub mod retention;
+pub mod routes;
 mod schema;
 pub mod shadow;
 pub mod shipped;

@@ -303,6 +303,19 @@ pub struct ActivePolicy {
     pub warnings: Vec<String>,
 }
 
+/// A stored component, and the settings that it has or last had.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PolicyComponent {
+    /// Policy name.
+    pub name: String,
+    /// SHA-256 of the component.
+    pub digest: String,
+    /// The component, in base64.
+    pub component: String,
+    /// Its configuration as the active policy, else as the shadow, else in its last activation. Empty if it has none.
+    pub config: String,
+}
+
 /// A policy that was removed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RemovedPolicy {

@@ -137,12 +137,19 @@ pub struct Rehearsal {
     pub requests: u64,
     /// What would stop working, by kind.
     pub regressions: Vec<Regression>,
+    /// Whose requests of the last hour the policy would reject.
+    #[serde(default)]
+    pub lockouts: Vec<String>,
     /// Likely causes of the regressions.
     pub causes: Vec<String>,
-    /// The policy's warnings about its configuration. They do not fail a rehearsal.
+    /// The policy's warnings about its configuration, and older requests that it would reject or fail on. They do
+    /// not fail a rehearsal.
     pub warnings: Vec<String>,
     /// What could not be tried, and why.
     pub gaps: Vec<String>,
+    /// Why the nodes may not know all clients, such as a recent restart.
+    #[serde(default)]
+    pub caveats: Vec<String>,
     /// The loss of each node, then of each zone. With `step`, they cover only the streams of that step.
     #[serde(default)]
     pub outages: Vec<Outage>,
@@ -157,10 +164,13 @@ pub struct Rehearsal {
 }
 
 impl Rehearsal {
-    /// Adds the gaps and outages of the previous steps. All other fields already cover them.
+    /// Adds the gaps, warnings and outages of the previous steps. All other fields already cover them.
     pub fn include(&mut self, previous: Rehearsal) {
-        let earlier = Vec::from_iter(previous.gaps.into_iter().filter(|gap| !self.gaps.contains(gap)));
-        self.gaps.extend(earlier);
+        for (texts, mut earlier) in [(&mut self.gaps, previous.gaps), (&mut self.warnings, previous.warnings)]
+        {
+            earlier.retain(|text| !texts.contains(text));
+            texts.extend(earlier);
+        }
         for earlier in previous.outages {
             match self.outages.iter_mut().find(|outage| outage.lost == earlier.lost) {
                 Some(outage) => outage.merge(earlier),

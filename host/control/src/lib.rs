@@ -12,6 +12,7 @@
 //! - `prune`: drops recovered sessions from the metadata
 //! - `store_monitor`, `report`: store health and load reports
 //! - `rehearsal`: finds what a policy would break, before it is activated
+//! - `routes`: combines the nodes' routing decisions
 //! - `rollback`, `shadow`: automatic policy rollback and shadow evaluation
 
 pub mod assignment;
@@ -37,6 +38,7 @@ mod recovery;
 pub mod rehearsal;
 mod report;
 mod rollback;
+pub mod routes;
 mod shadow;
 pub mod simulation;
 mod store_monitor;

@@ -15,7 +15,7 @@ use headwater_metadata::{
 };
 use headwater_node_stream::StreamLoad;
 use headwater_node_transport::{PeerError, rpc_method};
-use headwater_policy::{Failure, Findings, SampledRequest};
+use headwater_policy::{ClassFilter, ClassReport, Failure, Findings};
 use headwater_raft::Metadata;
 use http::{Request, Response, StatusCode};
 use serde::de::DeserializeOwned;
@@ -99,9 +99,19 @@ impl PeerClient {
         self.broadcast(Rpc::PolicyFaults, || Some(self.local.policy_faults())).await
     }
 
-    /// See [`PeerService::sampled_requests`].
-    pub async fn sampled_requests(&self) -> PerNode<Vec<SampledRequest>> {
-        self.broadcast(Rpc::SampledRequests, || Some(self.local.sampled_requests())).await
+    /// See [`PeerService::request_classes`]. A node of an earlier release has a sample instead, without rejections.
+    pub async fn request_classes(&self, filter: &ClassFilter) -> PerNode<ClassReport> {
+        self.call_each(|node| async move {
+            let local = async { Some(self.local.request_classes(filter)) };
+            let report = self.call_with(node, Rpc::RequestClasses, rpc::encode(filter), local).await;
+            match (report, filter) {
+                (Err(RpcError::Unsupported | RpcError::NotFound), ClassFilter::All) => {
+                    self.call(node, Rpc::SampledRequests, async { None }).await.map(ClassReport::from_sample)
+                }
+                (report, _) => report,
+            }
+        })
+        .await
     }
 
     /// See [`PeerService::catch_up`]. The local node is assumed to be up to date.
@@ -215,11 +225,18 @@ impl PeerClient {
     }
 
     async fn broadcast<T: DeserializeOwned>(&self, rpc: Rpc, local: impl Fn() -> Option<T>) -> PerNode<T> {
-        let view = self.metadata.view();
         let local = &local;
-        let nodes = view.sessions().map(|live| live.session.node);
-        let calls = nodes.map(|node| async move { (node, self.call(node, rpc, async { local() }).await) });
-        join_all(calls).await.into_iter().collect()
+        self.call_each(|node| self.call(node, rpc, async move { local() })).await
+    }
+
+    /// Calls all registered nodes at once.
+    async fn call_each<T, F>(&self, call: impl Fn(NodeId) -> F) -> PerNode<T>
+    where
+        F: Future<Output = Result<T, RpcError>>,
+    {
+        let nodes = Vec::from_iter(self.metadata.view().sessions().map(|live| live.session.node));
+        let results = join_all(nodes.iter().copied().map(call)).await;
+        nodes.into_iter().zip(results).collect()
     }
 
     pub(crate) async fn call<T: DeserializeOwned>(

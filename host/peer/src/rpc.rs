@@ -39,6 +39,7 @@ const RELEASE_IDLE: &str = "/release-idle";
 const POLICY_FAULTS: &str = "/policy-faults";
 const ENDING: &str = "/ending/";
 const OUTAGE: &str = "/outage";
+const REQUEST_CLASSES: &str = "/request-classes";
 
 /// A node RPC. See [`PeerService`](crate::PeerService) for the responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +84,7 @@ pub(crate) enum Rpc {
     Version,
     /// Lists the running recoveries.
     Recoveries,
-    /// Gets a sample of recent requests.
+    /// Gets a sample of recent requests. Only for calls to and from earlier releases.
     SampledRequests,
     /// Deletes the session's copies of deleted data. From cluster version 17.
     EraseSession,
@@ -99,6 +100,8 @@ pub(crate) enum Rpc {
     Ending(StreamId),
     /// Announces that the caller is refusing writers. Earlier releases reject it.
     Outage,
+    /// Gets the classes of routed requests. Earlier releases reject it, and have `SampledRequests`.
+    RequestClasses,
 }
 
 impl Rpc {
@@ -142,6 +145,7 @@ impl Rpc {
             RELEASE_IDLE => Some(Rpc::ReleaseIdle),
             POLICY_FAULTS => Some(Rpc::PolicyFaults),
             OUTAGE => Some(Rpc::Outage),
+            REQUEST_CLASSES => Some(Rpc::RequestClasses),
             _ => None,
         }
     }
@@ -175,6 +179,7 @@ impl Rpc {
             Rpc::ReleaseIdle => RELEASE_IDLE.to_owned(),
             Rpc::PolicyFaults => POLICY_FAULTS.to_owned(),
             Rpc::Outage => OUTAGE.to_owned(),
+            Rpc::RequestClasses => REQUEST_CLASSES.to_owned(),
             Rpc::Ending(stream) => format!("{ENDING}{}", stream.0),
         }
     }
@@ -255,6 +260,7 @@ mod tests {
             (Rpc::PolicyFaults, "/policy-faults"),
             (Rpc::Ending(StreamId(7)), "/ending/7"),
             (Rpc::Outage, "/outage"),
+            (Rpc::RequestClasses, "/request-classes"),
         ] {
             assert_eq!((rpc.path().as_str(), Rpc::parse(path)), (path, Some(rpc)));
         }

@@ -11,7 +11,7 @@ use headwater_env::BoxFuture;
 use headwater_metadata::{CloseReason, Digest, Interest, Position, Session, StreamId, SubscriptionId, Tails};
 use headwater_node_stream::{Flow, FlowKey, StreamLoad};
 use headwater_node_transport::{Service, Transport};
-use headwater_policy::{Failure, Findings, SampledRequest};
+use headwater_policy::{ClassFilter, ClassReport, Failure, Findings};
 use http::{Request, Response, StatusCode};
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,8 +42,8 @@ pub trait PeerService: Send + Sync + 'static {
     fn policy_failures(&self) -> Vec<Failure>;
     /// How often each policy has failed on this node.
     fn policy_faults(&self) -> BTreeMap<Digest, u64>;
-    /// A sample of recent requests, for a rehearsal.
-    fn sampled_requests(&self) -> Vec<SampledRequest>;
+    /// The classes of the requests that this node has routed.
+    fn request_classes(&self, filter: &ClassFilter) -> ClassReport;
     /// Why the last attempt to transfer a stream failed.
     fn blocked_transfer(&self, stream: StreamId) -> Option<String>;
     /// The number of blocked transfers by reason.
@@ -112,7 +112,14 @@ async fn serve(
         Rpc::Balance => response(Some(service.balance())),
         Rpc::PolicyFailures => response(Some(service.policy_failures())),
         Rpc::PolicyFaults => response(Some(service.policy_faults())),
-        Rpc::SampledRequests => response(Some(service.sampled_requests())),
+        Rpc::SampledRequests => response(Some(service.request_classes(&ClassFilter::All).to_sample())),
+        Rpc::RequestClasses => {
+            // Acts as release c0fca0aa.
+            headwater_env::fail_point!("peer.no_request_classes", {
+                return unsupported();
+            });
+            response(decode(request).await.map(|filter| service.request_classes(&filter)))
+        }
         Rpc::CatchUp => response(service.catch_up().await),
         Rpc::EraseSession => response(service.erase_session().await),
         Rpc::ReleaseIdle => response(service.release_idle()),

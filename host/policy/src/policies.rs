@@ -21,7 +21,7 @@ use crate::fault::Fault;
 use crate::fuel::FuelBudget;
 use crate::history::PlacementRecord;
 use crate::program::Linked;
-use crate::routing::RequestSample;
+use crate::routing::RequestClasses;
 use crate::shadow::{Findings, Shadow};
 use crate::time_budget::TimeBudget;
 use crate::trial::Trial;
@@ -172,7 +172,7 @@ pub struct Policies {
     pub(crate) active: ArcSwapOption<Activation>,
     pub(crate) shadow: ArcSwapOption<Shadow>,
     pub(crate) counters: Counters,
-    pub(crate) requests: RequestSample,
+    pub(crate) requests: RequestClasses,
     pub(crate) decisions: DecisionLog,
     place_failures: FailureLog,
     route_failures: FailureLog,
@@ -185,6 +185,7 @@ impl Policies {
     pub fn new(options: Options) -> Result<Policies, EngineError> {
         let placement = engine::placement(Limits::STANDARD)?;
         let fingerprint = engine::fingerprint(&placement, Limits::STANDARD);
+        let requests = RequestClasses::new(options.clock.monotonic());
         let policies = Policies {
             placement,
             routing: engine::routing(Limits::STANDARD)?,
@@ -196,7 +197,7 @@ impl Policies {
             active: ArcSwapOption::empty(),
             shadow: ArcSwapOption::empty(),
             counters: Counters::default(),
-            requests: RequestSample::new(),
+            requests,
             decisions: DecisionLog::default(),
             place_failures: FailureLog::default(),
             route_failures: FailureLog::default(),

@@ -4,6 +4,7 @@ mod action;
 mod active;
 mod cache;
 mod call;
+mod classes;
 mod pool;
 mod recent;
 mod replay;
@@ -15,19 +16,22 @@ pub use action::Action;
 pub(crate) use action::validate_action;
 pub use active::RouteOutcome;
 pub(crate) use call::call;
+pub(crate) use classes::RequestClasses;
+pub use classes::{
+    ClassDecision, ClassFilter, ClassKey, ClassReport, Network, RECENT_REQUESTS, RequestClass, RouteVerdict,
+};
 pub(crate) use pool::Pool;
 pub(crate) use recent::RecentFaults;
 pub use replay::RouteReplay;
 pub(crate) use request::check_headers;
 pub use request::{RequestData, RequestSource, RouteRequest};
-pub(crate) use sample::RequestSample;
 pub use sample::SampledRequest;
 
 use headwater_metadata::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// The operation that a request performs on a stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Operation {
     /// Create it.
     Create,
@@ -41,6 +45,21 @@ pub enum Operation {
     Inspect,
     /// Delete it.
     Delete,
+}
+
+impl Operation {
+    /// Its name in rules and reports.
+    #[doc(hidden)]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Operation::Create => "create",
+            Operation::Append => "append",
+            Operation::Read => "read",
+            Operation::Tail => "tail",
+            Operation::Inspect => "inspect",
+            Operation::Delete => "delete",
+        }
+    }
 }
 
 /// A stream's ownership in the routing node's view, which may be slightly stale.

@@ -181,16 +181,26 @@ impl Shadow {
         action: &Action,
         request: Option<&dyn RequestSource>,
     ) {
-        let request = request.filter(|_| self.placement.needs_request());
+        // A report names the path and the client, even if the policy does not read them.
+        let copy = |request: &dyn RequestSource| RequestData {
+            path: request.path().to_owned(),
+            client: request.client(),
+            ..self.visible(request).unwrap_or_default()
+        };
         let capture = || Routed {
             operation,
             ownership,
             action: action.clone(),
-            request: request.map(|request| Box::new(RequestData::capture(request, &self.placement))),
+            request: request.map(|request| Box::new(copy(request))),
         };
         if self.routed.is_full() || self.routed.push(capture()).is_err() {
             count(&self.skipped);
         }
+    }
+
+    /// What the policy sees of a request.
+    fn visible(&self, request: &dyn RequestSource) -> Option<RequestData> {
+        self.placement.needs_request().then(|| RequestData::capture(request, &self.placement))
     }
 
     pub(crate) fn findings(&self) -> Findings {
@@ -260,20 +270,43 @@ impl Shadow {
 
     fn route(&self, routed: Routed, is_node: impl Fn(NodeId) -> bool) -> Option<(&'static str, Example)> {
         let Routed { operation, ownership, action, request: data } = routed;
-        let request = data.as_deref().map(|data| data as &dyn RequestSource);
+        let visible = data.as_deref().and_then(|data| self.visible(data));
+        let request = visible.as_ref().map(|data| data as &dyn RequestSource);
         let request = RouteRequest { here: self.here, operation, ownership, memory: Memory::Kept, request };
         let result = self.routing.route(&self.counters, request);
         let (kind, candidate) = match result.map(|result| validate_action(result, self.here, is_node)) {
-            Ok(Ok(result)) => (instead(&action, &result)?, result.to_string()),
+            Ok(Ok(result)) => (instead(&action, &result)?, describe_action(&result)),
             Ok(Err(cause)) => failed(cause),
             Err(fault) if self.placement.linked().is_configurable() => {
                 (fault.cause.as_str(), fault.to_string())
             }
             Err(fault) => failed(fault.cause),
         };
-        let path = data.map(|data| format!(" {}", data.path)).unwrap_or_default();
-        let asked = format!("{operation:?}{path} at node {}, {ownership:?}", self.here);
-        Some((kind, Example { asked, decided: action.to_string(), candidate }))
+
+        let request = data.map_or_else(|| operation.as_str().to_owned(), |data| data.describe(operation));
+        let asked = format!("{request} at node {} ({})", self.here, describe_ownership(ownership));
+        Some((kind, Example { asked, decided: describe_action(&action), candidate }))
+    }
+}
+
+fn describe_ownership(ownership: Ownership) -> String {
+    match ownership {
+        Ownership::Unregistered => "no such stream".to_owned(),
+        Ownership::Unplaced => "not placed".to_owned(),
+        Ownership::Placed(node) => format!("placed on node {node}"),
+        Ownership::Opened(node) => format!("open on node {node}"),
+        Ownership::Transferring { source, target } => format!("moving from node {source} to {target}"),
+        Ownership::Closed(node) => format!("released by node {node}"),
+    }
+}
+
+fn describe_action(action: &Action) -> String {
+    match action {
+        Action::Route(Decision::Here) => "serve".to_owned(),
+        Action::Route(Decision::Redirect(node)) => format!("redirect to node {node}"),
+        Action::Route(Decision::Forward(node)) => format!("forward to node {node}"),
+        Action::RedirectTo(node, address) => format!("redirect to the address {address:?} of node {node}"),
+        Action::Reject(status, reason) => format!("reject with {status} {reason}"),
     }
 }
 

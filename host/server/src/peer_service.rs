@@ -12,7 +12,7 @@ use headwater_node_peer::{
 };
 use headwater_node_stream::{Flow, FlowKey, StreamLoad, Streams};
 use headwater_node_subscriptions::Subscriptions;
-use headwater_policy::{Failure, Findings, Policies, SampledRequest};
+use headwater_policy::{ClassFilter, ClassReport, Failure, Findings, Policies};
 use headwater_raft::Metadata;
 use headwater_store::internal::Stores;
 use std::collections::{BTreeMap, BTreeSet};
@@ -97,8 +97,8 @@ impl PeerService for LocalService {
         self.policies.fault_counts()
     }
 
-    fn sampled_requests(&self) -> Vec<SampledRequest> {
-        self.policies.sampled_requests()
+    fn request_classes(&self, filter: &ClassFilter) -> ClassReport {
+        self.policies.request_classes(filter)
     }
 
     fn blocked_transfer(&self, stream: StreamId) -> Option<String> {

@@ -60,8 +60,8 @@ async fn rehearsals_change_nothing(cluster: &Cluster) -> Result<()> {
     activate(cluster, "probe --check --rollback-after 1", "refuse /", 1, &["refuses every stream"]).await?;
     activate(cluster, "probe --check", "panic /gpu/large", 1, &["fail on 1 of 3 streams", ".rs:"]).await?;
     activate(cluster, "probe --check", "echo /gpu/a", 1, &["append /gpu/a from 127.", "403"]).await?;
-    let remedies = ["append /gpu/a", "the header x-new", "policy shadow", "--force"];
-    activate(cluster, "probe --check", "header x-new\necho /gpu/a", 1, &remedies).await?;
+    let remedies = ["rejects appends to `/gpu/`", "reads the header x-new", "policy shadow", "--force"];
+    activate(cluster, "probe --check", "require-header x-new", 1, &remedies).await?;
     activate(cluster, "probe --check --dry-run", "header x-new", 0, &["incomplete: ", "x-new"]).await?;
     let placeholder = "[[place]]\nprefix = '/tenants/{tenant}/rooms/'\ntogether = true";
     activate(cluster, "rules --check --dry-run", placeholder, 0, &["not a placeholder"]).await?;

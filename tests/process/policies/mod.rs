@@ -16,6 +16,7 @@ mod offline;
 mod outages;
 mod pipeline;
 mod placing;
+mod pull;
 mod rollback;
 mod routing;
 mod rules;

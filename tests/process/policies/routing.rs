@@ -181,3 +181,56 @@ fn a_node_that_has_not_compiled_the_policy_admits_no_request() {
         Ok(())
     });
 }
+
+const WRONG_ROUTE: &str = r#"[[route]]
+prefix = "/unused/"
+action = "forward"
+
+[[route]]
+clients = ["127.2.0.0/16"]
+prefix = "/billing/"
+action = "reject"
+reason = "closed\u001b[2J"
+"#;
+
+#[test]
+fn one_command_finds_a_wrong_route_and_its_client() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(2).slow_eviction().start().await?;
+        let node = cluster.node(1);
+        let append = || request("POST", "/billing/a", &[("content-type", "text/plain")], b"x");
+        placed_stream(&cluster, node, "/billing/a").await?;
+        send_from(2, node, append()).await?;
+
+        let file = cluster.dir().join("rules.toml");
+        std::fs::write(&file, WRONG_ROUTE)?;
+        let file = file.to_string_lossy();
+        let refused = String::from_utf8(node.try_command(&["policy", "deploy", &file]).await?.stderr)?;
+        let lockout = "rejects appends to `/billing/a` from 127.2.0.1, last seen";
+        ensure!(refused.contains(lockout) && refused.contains("known only since the start"), "{refused}");
+
+        node.command(&["policy", "deploy", &file, "--force"]).await?;
+        for receiver in [1, 2, 2] {
+            assert_eq!(send_from(2, cluster.node(receiver), append()).await?.0.status, 403);
+        }
+
+        let outcome = "reject 403: closed\u{fffd}[2J (route on line 5)";
+        let table = node.command(&["policy", "routes"]).await?;
+        let first = table.lines().nth(1).unwrap_or_default();
+        let words = Vec::from_iter(first.split_whitespace());
+        ensure!(
+            words.starts_with(&["append", "/billing/a", "127.2.0.1", "3"]) && first.ends_with(outcome),
+            "{table}"
+        );
+        ensure!(table.ends_with("the route for /unused/ on line 1 matches no recorded request\n"), "{table}");
+
+        let routes: serde_json::Value =
+            serde_json::from_str(&node.command(&["policy", "routes", "--json"]).await?)?;
+        ensure!(routes["decisions"][0]["nodes"] == serde_json::json!([1, 2]), "{routes}");
+
+        let explanation = node.command(&["explain", "/billing/a"]).await?;
+        let rejected = "rejected  appends to /billing/a from 127.2.0.1";
+        ensure!(explanation.contains(rejected) && explanation.contains(outcome), "{explanation}");
+        Ok(())
+    });
+}

@@ -1,6 +1,6 @@
 //! Explains a stream's owner from the replicated history and a fresh policy call.
 
-use super::{nodes, streams};
+use super::{nodes, policy_routes, streams};
 use crate::body::Json;
 use crate::extract::{LocalNode, Query};
 use crate::metadata::latest_view;
@@ -32,8 +32,16 @@ pub async fn get(
     LocalNode(state): LocalNode,
     Query(query): Query<ExplainQuery>,
 ) -> Result<Json<Explanation>, Problem> {
+    let rejections = policy_routes::rejections_of(&state, &query.stream).await;
     let view = latest_view(&state).await;
-    let stream = streams::find(&view, &query.stream)?;
+    let stream = streams::find(&view, &query.stream).map_err(|problem| match rejections.first() {
+        // That may be why it was never created.
+        Some(rejection) => Problem::absent(format!(
+            "stream {} not found, and routing rejects {rejection}; see `headwater policy routes`",
+            query.stream
+        )),
+        None => problem,
+    })?;
     let node = match query.node {
         Some(id) => Some(explain_node(&state, &view, Stream::clone(stream), NodeId(id)).await?),
         None => None,
@@ -58,6 +66,7 @@ pub async fn get(
         violation: violation.flatten(),
         group: group.flatten(),
         node,
+        rejections,
     }))
 }
 

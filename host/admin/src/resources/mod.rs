@@ -16,6 +16,7 @@ pub mod pins;
 pub mod placements;
 pub mod policies;
 pub mod policy_failures;
+pub mod policy_routes;
 pub mod preview;
 pub mod problems;
 pub mod purge;

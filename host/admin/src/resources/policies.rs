@@ -9,11 +9,14 @@ use crate::policy_status::without_effect;
 use crate::state::RouterState;
 use crate::{AdminState, Problem, policy_settings};
 use axum::extract::FromRequestParts;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
+use headwater_metadata::decision::Config;
 use headwater_metadata::version::V16;
 use headwater_metadata::{Command, Digest, PolicyChange, View};
 use headwater_node_api::policies::{
-    AuditAction, AuditEntry, Policy, PolicyInputs, PolicyList, PushQuery, PushedPolicy, RemovedPolicy,
+    AuditAction, AuditEntry, Policy, PolicyComponent, PolicyInputs, PolicyList, PushQuery, PushedPolicy,
+    RemovedPolicy,
 };
 use headwater_policy::{CheckError, Checked, FuelBudget, Policies, Report};
 use http::StatusCode;
@@ -104,6 +107,44 @@ fn audit_log(view: &View) -> Vec<AuditEntry> {
         }
     });
     entries.collect()
+}
+
+/// Get a policy's component and configuration
+#[utoipa::path(
+    get,
+    path = "/admin/policies/{policy}/component",
+    operation_id = "policyComponent",
+    params(PolicyParam),
+    responses((status = 200, body = PolicyComponent, description = "The stored policy."), NotFound, Conflict),
+)]
+pub async fn component(
+    LocalNode(state): LocalNode,
+    PathParam(reference): PathParam,
+) -> Result<Json<PolicyComponent>, Problem> {
+    let view = latest_view(&state).await;
+    let policy = view
+        .policy(resolve(&view, &reference)?)
+        .ok_or_else(|| Problem::conflict("the native rule has no component: name a stored policy"))?;
+
+    Ok(Json(PolicyComponent {
+        name: policy.name.to_string(),
+        digest: policy.digest.to_string(),
+        component: BASE64_STANDARD.encode(&policy.component),
+        config: last_config(&view, policy.digest).text().to_owned(),
+    }))
+}
+
+fn last_config(view: &View, policy: Digest) -> Config {
+    let active = view.active_policy();
+    if active.policy == policy {
+        return view.policy_settings().config.clone();
+    }
+    if active.shadow == Some(policy) {
+        return view.shadow_config().clone();
+    }
+
+    let last = view.rollback_stack().into_iter().rfind(|(earlier, _)| *earlier == policy);
+    last.map(|(_, settings)| settings.config).unwrap_or_default()
 }
 
 /// Push a policy

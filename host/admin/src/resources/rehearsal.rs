@@ -15,7 +15,7 @@ use headwater_node_api::rehearsal::{
     Regression, RegressionKind, Rehearsal, RehearsalQuery, RehearsalRequest, RehearsalStep, SampleCursor,
 };
 use headwater_node_control::rehearsal::{self, Findings, OutageOptions};
-use headwater_policy::Policies;
+use headwater_policy::{ClassFilter, Policies};
 use std::cell::LazyCell;
 use std::time::Duration;
 
@@ -139,17 +139,17 @@ pub async fn step(
     let next = active.with_policy(policy, settings.clone());
 
     let streams = try_streams(state, &active, &next, scope, from.streams);
-    let samples = async {
+    let reports = async {
         match scope {
-            Scope::Policy(_) => state.peers.sampled_requests().await,
+            Scope::Policy(_) => state.peers.request_classes(&ClassFilter::All).await,
             Scope::Drain(_) | Scope::Change(_) => Default::default(),
         }
     };
-    let (streams, samples) = tokio::join!(biased; streams, samples);
+    let (streams, reports) = tokio::join!(biased; streams, reports);
     let streams = streams?;
 
     let requests = compare(state, &active, &next, ROUTING_TIME, move |policies, active, next, has_time| {
-        rehearsal::requests(policies, active, next, samples, from.requests, has_time)
+        rehearsal::requests(policies, active, next, &reports, from.requests, has_time)
     });
     let requests = requests.await?.map_err(|error| Problem::conflict(error.to_string()))?;
 
@@ -169,7 +169,10 @@ pub async fn step(
         streams: streams.cursor.tried,
         requests: requests.cursor.tried,
         causes: rehearsal::likely_causes(&next, &streams, &requests),
-        warnings: policy_settings::warnings(state, policy, &settings.config).await,
+        warnings: [policy_settings::warnings(state, policy, &settings.config).await, requests.warnings]
+            .concat(),
+        lockouts: requests.lockouts,
+        caveats: requests.caveats,
         regressions: [streams.regressions, requests.regressions].concat(),
         gaps: [streams.gaps, requests.gaps].concat(),
         outages: streams.outages,

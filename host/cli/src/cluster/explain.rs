@@ -18,7 +18,7 @@ pub async fn run(client: &AdminClient, name: &str, node: Option<u64>, as_json: b
         return Ok(());
     }
 
-    let Explanation { stream, chosen, history, now, violation, group, node } = decode(&body)?;
+    let Explanation { stream, chosen, history, now, violation, group, node, rejections } = decode(&body)?;
     out!("stream    {}", sanitize(&stream.name));
     match (stream.owner, stream.last_owner) {
         (Some(node), _) => out!("owner     node {node} ({})", cell(stream.ownership)),
@@ -34,6 +34,9 @@ pub async fn run(client: &AdminClient, name: &str, node: Option<u64>, as_json: b
     }
     if let Some(reason) = violation {
         out!("violation {}", sanitize(&reason));
+    }
+    for rejection in rejections {
+        out!("rejected  {}", sanitize(&rejection.to_string()));
     }
 
     print_decision("decided", chosen.map(|event| event.decision), "no decision is recorded");

@@ -107,6 +107,18 @@ pub enum ClusterCommand {
     },
     /// Print the configuration of the active policy.
     Config,
+    /// Save a stored policy in the current directory, to test it offline.
+    ///
+    /// It writes NAME.wasm and, if the policy has a configuration, NAME.config. It overwrites no file.
+    Pull {
+        /// Policy digest, digest prefix or name. Defaults to the active policy.
+        policy: Option<String>,
+    },
+    /// List what routing did with each class of requests, rejections first.
+    ///
+    /// A class is an operation, a name and a client's address. For rules, it also names the route behind each decision,
+    /// and the routes that matched nothing.
+    Routes,
     /// Show policy changes and recent failed calls.
     Log {
         /// Show only failed calls. Required to get them with --json.

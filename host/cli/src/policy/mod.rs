@@ -15,7 +15,9 @@ mod list;
 mod log;
 mod manage;
 mod new;
+mod pull;
 mod report;
+mod routes;
 mod scenarios;
 mod sdk;
 mod shadow;
@@ -95,6 +97,8 @@ async fn run_on_cluster(command: ClusterCommand, admin: &AdminFlags, env: Env) -
             manage::rollback(&client.timeout(ROLLOUT_TIMEOUT), policy, as_json).await?;
         }
         ClusterCommand::Config => config::run(&client, as_json).await?,
+        ClusterCommand::Pull { policy } => pull::run(&client, &env, policy, as_json).await?,
+        ClusterCommand::Routes => routes::run(&client, as_json).await?,
         ClusterCommand::Log { export: Some(id), .. } => failures::export(&client, &id, as_json).await?,
         ClusterCommand::Log { failures: true, .. } => failures::list(&client, as_json).await?,
         ClusterCommand::Log { .. } => log::run(&client, as_json).await?,

@@ -70,6 +70,7 @@ pub async fn run(
         let Some(step) = rehearsal.next_step.as_ref().filter(|_| all_steps) else {
             response["passed"] = rehearsal.passed.into();
             response["gaps"] = rehearsal.gaps.clone().into();
+            response["warnings"] = rehearsal.warnings.clone().into();
             response["outages"] = json!(rehearsal.outages);
             response["scenario"] = json!(rehearsal.scenario);
             return Ok(Attempt::Done(response, Box::new(rehearsal)));
@@ -111,13 +112,14 @@ async fn with_progress<T>(env: &Env, rehearsal: impl Future<Output = T>) -> T {
 }
 
 pub fn render(rehearsal: &Rehearsal) -> String {
-    let Rehearsal { passed, summary, regressions, causes, warnings, gaps, .. } = rehearsal;
+    let Rehearsal { passed, summary, regressions, lockouts, causes, warnings, gaps, caveats, .. } = rehearsal;
     let verdict = match regressions.is_empty() {
         true if *passed => "passed",
         true => "cut short",
         false => "failed",
     };
     let mut lines = vec![format!("rehearsal {verdict}: {summary}")];
+    lines.extend(lockouts.iter().map(|lockout| format!("  {lockout}")));
     let examples = regressions.iter().flat_map(|regression| &regression.examples);
     lines.extend(examples.map(|example| format!("  {}: {}", example.input, example.reason)));
     lines.extend(outages::table(&rehearsal.outages));
@@ -125,7 +127,9 @@ pub fn render(rehearsal: &Rehearsal) -> String {
     if regressions.iter().all(|regression| regression.kind != RegressionKind::Stranded) {
         lines.extend(rehearsal.outages.iter().flat_map(outages::warnings));
     }
-    for (label, texts) in [("likely cause", causes), ("warning", warnings), ("incomplete", gaps)] {
+    for (label, texts) in
+        [("likely cause", causes), ("warning", warnings), ("incomplete", gaps), ("note", caveats)]
+    {
         lines.extend(texts.iter().map(|text| format!("{label}: {text}")));
     }
     lines.iter().map(|line| sanitize(line)).collect::<Vec<_>>().join("\n")

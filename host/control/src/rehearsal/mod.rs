@@ -6,6 +6,7 @@
 
 mod causes;
 mod layout;
+mod lockouts;
 mod node_change;
 mod outages;
 mod placements;
@@ -39,9 +40,15 @@ pub struct Findings {
     pub regressions: Vec<Regression>,
     /// What was not tried.
     pub gaps: Vec<String>,
+    /// Whose recent requests would be rejected.
+    pub lockouts: Vec<String>,
+    /// The older requests that would stop working.
+    pub warnings: Vec<String>,
+    /// Why the nodes may not know all clients.
+    pub caveats: Vec<String>,
     /// Whether the sample has only made-up items.
     pub is_made_up: bool,
-    /// The headers that the policy reads and that were not recorded with a request among the regressions.
+    /// The headers that were not recorded with a request among the regressions, and may be why it fails.
     pub unknown_headers: BTreeSet<String>,
     /// What each outage would do to the streams of this step.
     pub outages: Vec<Outage>,

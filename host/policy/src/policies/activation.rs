@@ -2,7 +2,7 @@
 
 use super::{NotReady, Policies, PolicyEntry};
 use crate::engine::Limits;
-use crate::routing::{Pool, RecentFaults, RouteReplay, SampledRequest};
+use crate::routing::{ClassFilter, ClassReport, Pool, RecentFaults, RouteReplay};
 use crate::shadow::Shadow;
 use headwater_metadata::decision::{Config, Settings};
 use headwater_metadata::{Digest, NodeId, State};
@@ -26,7 +26,9 @@ impl Activation {
 impl Policies {
     /// Routes with the native rule from now on.
     pub fn set_native(&self) {
-        self.active.store(None);
+        if self.active.swap(None).is_some() {
+            self.requests.policy_changed();
+        }
     }
 
     /// The policy that routes. `None` is the native rule.
@@ -52,6 +54,7 @@ impl Policies {
         let settings = settings.clone();
         let recent_faults = RecentFaults::default();
         self.active.store(Some(Arc::new(Activation { entry, settings, routing, recent_faults })));
+        self.requests.policy_changed();
         Ok(())
     }
 
@@ -77,9 +80,9 @@ impl Policies {
         Ok(())
     }
 
-    /// A sample of the requests that this node admitted in the last hour.
-    pub fn sampled_requests(&self) -> Vec<SampledRequest> {
-        self.requests.requests(self.options.clock.monotonic())
+    /// The classes of the requests that this node has routed.
+    pub fn request_classes(&self, filter: &ClassFilter) -> ClassReport {
+        self.requests.report(self.options.clock.monotonic(), filter)
     }
 
     /// Prepares to route sampled requests with a compiled policy. Blocks unless the configuration is cached.

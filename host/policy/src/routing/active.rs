@@ -1,5 +1,6 @@
 //! Routes requests with the node's active policy, and handles its failures.
 
+use super::classes::Routed;
 use super::request::{MAX_HEADER_BYTES, Masked, header_bytes};
 use super::{
     Action, Memory, Operation, Ownership, RequestData, RequestSource, RouteRequest, native_route,
@@ -35,7 +36,7 @@ impl Policies {
         self.evaluate(input, input.memory == Memory::Kept, is_node)
     }
 
-    /// Reports the final action for a request to the shadow policy, and counts or samples the request.
+    /// Reports the final action for a request to the shadow policy, and records it in the request's class.
     #[doc(hidden)]
     pub fn routed_request(
         &self,
@@ -46,9 +47,10 @@ impl Policies {
     ) {
         if matches!(action, Action::Reject(..)) {
             count(&self.counters.rejections);
-        } else if let Some(request) = request {
-            let now = self.options.clock.monotonic();
-            self.requests.offer(now, operation, ownership, request, || self.headers_in_use());
+        }
+        if let Some(request) = request {
+            let routed = Routed { operation, ownership, action, request };
+            self.requests.record(self.options.clock.monotonic(), routed, || self.headers_in_use());
         }
         if let Some(shadow) = self.shadow.load().as_ref() {
             shadow.routed(operation, ownership, action, request);

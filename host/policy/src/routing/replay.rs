@@ -1,6 +1,7 @@
 //! Routes sampled requests again, without effect on the node's counters or routing instances.
 
 use super::request::Masked;
+use super::sample::without_header_values;
 use super::{Action, Memory, Pool, RouteRequest, SampledRequest, validate_action};
 use crate::counters::Counters;
 use crate::engine::Limits;
@@ -41,7 +42,13 @@ impl RouteReplay {
         let masked = Masked(&request.data, self.pool.program().fields());
         let input = RouteRequest { here, operation, ownership, memory: Memory::Kept, request: Some(&masked) };
         let action = self.pool.invoke(&self.counters, input).map_err(|fault| fault.to_string())?;
-        validate_action(action, here, is_node)
-            .map_err(|_| "it routes to the same node or to an unknown one".to_owned())
+        match validate_action(action, here, is_node) {
+            Ok(Action::Reject(status, reason)) => {
+                let headers = self.pool.program().headers();
+                Ok(Action::Reject(status, without_header_values(&reason, &masked, headers)))
+            }
+            Ok(action) => Ok(action),
+            Err(_) => Err("it routes to the same node or to an unknown one".to_owned()),
+        }
     }
 }

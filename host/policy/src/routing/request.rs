@@ -85,6 +85,12 @@ impl RequestData {
         RequestData::copy(&Masked(source, program.fields()), program.headers())
     }
 
+    /// Such as `read /a from 10.0.0.1`. It has no header.
+    pub(crate) fn describe(&self, operation: Operation) -> String {
+        let from = self.client.map(|client| format!(" from {client}")).unwrap_or_default();
+        format!("{} {}{from}", operation.as_str(), self.path)
+    }
+
     pub(super) fn copy(source: &dyn RequestSource, headers: &[String]) -> RequestData {
         let header = |name: &String| Some((name.clone(), source.header(name)?.into_owned()));
         RequestData {

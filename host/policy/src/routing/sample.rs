@@ -1,36 +1,74 @@
-//! A sample of the requests that this node admitted, for rehearsing another policy. In memory only.
+//! What a node keeps of a request, as the example of its class.
 
+use super::request::header_bytes;
 use super::{Operation, Ownership, RequestData, RequestSource};
 use headwater_metadata::NodeId;
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
+use std::sync::Arc;
 
-const SLOTS: usize = 512;
-/// A slot is rewritten at most this often, so most requests cost only a hash.
-const KEEP_SECONDS: u64 = 10;
-const MAX_AGE_SECONDS: u64 = 3600;
-/// Larger requests are left out, so that the sample fits in one RPC response.
+/// A longer name is recorded by its start.
+const MAX_NAME_BYTES: usize = 1 << 10;
+/// The headers of a larger request are not recorded.
 const MAX_REQUEST_BYTES: usize = 2 << 10;
+const MAX_HOST_BYTES: usize = 255;
+/// What the allocator adds to a request's strings, and to a header's.
+const OVERHEAD_BYTES: usize = 48;
+/// The first node of a map of headers.
+const MAP_BYTES: usize = 544;
 
-/// A request that was not rejected. Sent between nodes, so the field order is fixed.
+/// A shorter value of a header is no secret, and would match any text.
+const MIN_QUOTE_BYTES: usize = 4;
+/// Only the start of a value is searched for, because a policy's text may end within it.
+const MAX_QUOTE_BYTES: usize = 12;
+
+/// A recorded request. Sent between nodes, so the field order is fixed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SampledRequest {
-    pub(super) operation: Operation,
+    pub(crate) operation: Operation,
     pub(super) ownership: Ownership,
-    pub(super) data: RequestData,
+    pub(crate) data: RequestData,
     /// The headers that were looked up. Any other may hold a secret, and is unknown.
     pub(super) known_headers: Vec<String>,
 }
 
 impl SampledRequest {
+    /// Copies a request with the named headers.
+    pub(super) fn capture(
+        operation: Operation,
+        ownership: Ownership,
+        request: &dyn RequestSource,
+        mut known_headers: Vec<String>,
+    ) -> SampledRequest {
+        let name = recorded_name(request.path());
+        if name.len() + header_bytes(request, &known_headers) > MAX_REQUEST_BYTES {
+            known_headers = Vec::new();
+        }
+
+        let mut data = RequestData::copy(request, &known_headers);
+        for (text, limit) in [(&mut data.path, name.len()), (&mut data.host, MAX_HOST_BYTES)] {
+            text.truncate(text.floor_char_boundary(limit));
+            text.shrink_to_fit();
+        }
+        SampledRequest { operation, ownership, data, known_headers }
+    }
+
+    /// The stream name.
+    pub fn path(&self) -> &str {
+        &self.data.path
+    }
+
     /// A copy without the header `name`, if the request has it.
     pub fn without_header(&self, name: &str) -> Option<SampledRequest> {
         let mut copy = self.clone();
         copy.data.headers.remove(name)?;
         Some(copy)
+    }
+
+    /// A copy with this header.
+    pub fn with_header(&self, name: &str, value: &str) -> SampledRequest {
+        let mut copy = self.clone();
+        copy.data.headers.insert(name.to_owned(), value.to_owned());
+        copy
     }
 
     /// A copy whose stream has this state.
@@ -46,57 +84,42 @@ impl SampledRequest {
             Ownership::Transferring { source, target } => source == node || target == node,
         }
     }
+
+    /// An estimate of its memory.
+    pub(super) fn bytes(&self) -> usize {
+        let RequestData { path, host, headers, .. } = &self.data;
+        let mut bytes = size_of::<SampledRequest>() + OVERHEAD_BYTES + path.len() + host.len();
+        if !headers.is_empty() {
+            bytes += MAP_BYTES;
+        }
+
+        let texts = self.known_headers.iter().chain(headers.keys()).chain(headers.values());
+        bytes + texts.map(|text| text.len() + OVERHEAD_BYTES).sum::<usize>()
+    }
 }
 
 impl std::fmt::Display for SampledRequest {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} {}", format!("{:?}", self.operation).to_lowercase(), self.data.path)?;
-        self.data.client.map_or(Ok(()), |client| write!(f, " from {client}"))
+        f.write_str(&self.data.describe(self.operation))
     }
 }
 
-#[derive(Default)]
-struct Slot {
-    /// In seconds of the monotonic clock.
-    keep_until: AtomicU64,
-    request: Mutex<Option<Box<SampledRequest>>>,
+/// The part of a name that is recorded.
+pub(super) fn recorded_name(name: &str) -> &str {
+    &name[..name.floor_char_boundary(MAX_NAME_BYTES)]
 }
 
-/// Equal requests share a slot, so a busy stream does not displace the others.
-pub(crate) struct RequestSample(Box<[Slot]>);
-
-impl RequestSample {
-    pub(crate) fn new() -> RequestSample {
-        RequestSample(std::iter::repeat_with(Slot::default).take(SLOTS).collect())
-    }
-
-    /// Copies the request with the named `headers`, if its slot is due.
-    pub(super) fn offer(
-        &self,
-        now: Duration,
-        operation: Operation,
-        ownership: Ownership,
-        request: &dyn RequestSource,
-        headers: impl FnOnce() -> Vec<String>,
-    ) {
-        let path = request.path();
-        let client = request.client();
-        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((path, operation as u8, client));
-        let slot = &self.0[hash as usize % SLOTS];
-        if now.as_secs() < slot.keep_until.load(Relaxed) {
-            return;
-        }
-        slot.keep_until.store(now.as_secs() + KEEP_SECONDS, Relaxed);
-        let known_headers = headers();
-        let fits = path.len() + super::request::header_bytes(request, &known_headers) <= MAX_REQUEST_BYTES;
-        *slot.request.lock() = fits.then(|| {
-            let data = RequestData::copy(request, &known_headers);
-            Box::new(SampledRequest { operation, ownership, data, known_headers })
-        });
-    }
-
-    pub(crate) fn requests(&self, now: Duration) -> Vec<SampledRequest> {
-        let recent = self.0.iter().filter(|it| now.as_secs() < it.keep_until.load(Relaxed) + MAX_AGE_SECONDS);
-        recent.filter_map(|slot| slot.request.lock().as_deref().cloned()).collect()
+/// Cuts a policy's text where it starts to quote one of these headers, because it is shown to operators.
+pub(super) fn without_header_values(
+    text: &Arc<str>,
+    request: &dyn RequestSource,
+    headers: &[String],
+) -> Arc<str> {
+    let values = headers.iter().filter_map(|name| request.header(name));
+    let secrets = values.filter(|value| value.len() >= MIN_QUOTE_BYTES);
+    let quotes = secrets.filter_map(|value| text.find(&value[..value.floor_char_boundary(MAX_QUOTE_BYTES)]));
+    match quotes.min() {
+        Some(start) => format!("{}...", &text[..start]).into(),
+        None => text.clone(),
     }
 }

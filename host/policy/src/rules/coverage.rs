@@ -1,7 +1,8 @@
-//! Finds the rules that no case of the scenarios reaches.
+//! Finds the rules that no case of the scenarios reaches, or no recorded request.
 
 use super::{RouteProbe, Rule, Rules, probe};
 use crate::check::CheckError;
+use crate::routing::SampledRequest;
 use crate::scenario::Suite;
 use crate::trial::Trial;
 use headwater_metadata::decision::Config;
@@ -43,6 +44,38 @@ pub fn unreached_rules(
     unreached.extend(others("route", &rules.route, &routed));
     unreached.sort_by_key(|rule| rule.line);
     Ok(unreached)
+}
+
+/// Tells which route applies to each of some requests, and which routes apply to none.
+pub struct RouteCoverage {
+    routes: Vec<Rule>,
+    probe: RouteProbe,
+    reached: BTreeSet<usize>,
+}
+
+impl RouteCoverage {
+    /// `None` unless `policy` is `rules` and `config` has routes.
+    pub fn new(policy: &Trial, config: &Config) -> Result<Option<RouteCoverage>, CheckError> {
+        let routes = Rules::parse(policy, config).route;
+        if routes.is_empty() {
+            return Ok(None);
+        }
+
+        let probe = RouteProbe::new(policy, &routes)?;
+        Ok(Some(RouteCoverage { routes, probe, reached: BTreeSet::new() }))
+    }
+
+    /// Counts a request, and returns the line of the route that applies to it.
+    pub fn add(&mut self, request: &SampledRequest) -> Option<usize> {
+        let index = self.probe.find(request.operation, &request.data)?;
+        self.reached.insert(index);
+        Some(self.routes.get(index)?.line)
+    }
+
+    /// The routes that applied to no request, in the order of the file.
+    pub fn unreached(&self) -> Vec<UnreachedRule> {
+        others("route", &self.routes, &self.reached)
+    }
 }
 
 /// Reads `3` from `rule "/a/" requires #=3: no such node is available`. A path cannot contain `#`.

@@ -11,13 +11,13 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 
-const OPERATIONS: [(&str, Operation); 6] = [
-    ("create", Operation::Create),
-    ("append", Operation::Append),
-    ("read", Operation::Read),
-    ("tail", Operation::Tail),
-    ("inspect", Operation::Inspect),
-    ("delete", Operation::Delete),
+const OPERATIONS: [Operation; 6] = [
+    Operation::Create,
+    Operation::Append,
+    Operation::Read,
+    Operation::Tail,
+    Operation::Inspect,
+    Operation::Delete,
 ];
 
 type Network = RangeInclusive<IpAddr>;
@@ -51,7 +51,7 @@ fn hiding_routes(
 ) -> Option<BTreeSet<usize>> {
     let listed = route.values("operations");
     let mut hiding = BTreeSet::new();
-    for (_, operation) in OPERATIONS.iter().filter(|(name, _)| listed.is_empty() || listed.contains(name)) {
+    for operation in OPERATIONS.iter().filter(|it| listed.is_empty() || listed.contains(&it.as_str())) {
         let find_earlier = |client| {
             let request = RequestData { path: route.path().to_owned(), client, ..RequestData::default() };
             probe.find(*operation, &request).filter(|found| *found < index)

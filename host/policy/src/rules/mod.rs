@@ -8,7 +8,7 @@ mod hidden;
 #[cfg(test)]
 mod tests;
 
-pub use coverage::{UnreachedRule, unreached_rules};
+pub use coverage::{RouteCoverage, UnreachedRule, unreached_rules};
 pub use hidden::hidden_routes;
 
 use crate::check::CheckError;

@@ -4,4 +4,5 @@ mod outages;
 mod probation;
 mod rehearsal;
 mod revivals;
+mod routes;
 mod settings;

@@ -269,6 +269,26 @@ export interface PolicyFailures {
   missing_nodes: NodeId[]
 }
 
+export interface RouteDecision {
+  operation: string
+  name: string
+  client: string | null
+  action: string
+  status: number | null
+  reason: string | null
+  count: number
+  age_seconds: number | null
+  current: boolean
+  rule_line: number | null
+}
+
+export interface PolicyRoutes {
+  decisions: RouteDecision[]
+  total: number
+  unmatched_rules: { line: number; path: string }[]
+  caveats: string[]
+}
+
 export interface Outage {
   lost: string
   streams: number
@@ -285,9 +305,11 @@ export interface Rehearsal {
   passed: boolean
   summary: string
   regressions: { examples: { input: string; reason: string }[] }[]
+  lockouts: string[]
   causes: string[]
   warnings: string[]
   gaps: string[]
+  caveats: string[]
   outages: Outage[]
 }
 

@@ -7,6 +7,7 @@ import { ActivePolicy } from "./ActivePolicy"
 import { catalog } from "./catalog"
 import { AuditLog, Failures } from "./History"
 import { Library } from "./Library"
+import { Routes } from "./Routes"
 import { Shadow } from "./Shadow"
 import { Workbench } from "./Workbench"
 
@@ -29,6 +30,7 @@ export function Policies() {
       <div class="stack">
         {list.shadow !== null && <Shadow key={list.shadow} />}
         {selected && <Workbench list={list} entry={selected} />}
+        <Routes />
         <div class="split">
           <AuditLog source={source} />
           <Failures />

@@ -1,0 +1,53 @@
+//! Collects the routing decisions of all nodes.
+
+use crate::body::Json;
+use crate::extract::{LocalNode, Query};
+use crate::openapi::BadRequest;
+use crate::{AdminState, Problem};
+use headwater_metadata::canonical_name;
+use headwater_node_api::routes::{PolicyRoutes, RouteDecision, RoutesQuery};
+use headwater_node_control::routes;
+use headwater_node_peer::PerNode;
+use headwater_policy::{ClassFilter, ClassReport, RECENT_REQUESTS};
+
+const MAX_REJECTIONS: usize = 20;
+
+/// List the routing decisions by class of requests
+///
+/// A class is an operation, a name and a client's address. Each node keeps its classes in memory for 8 days.
+#[utoipa::path(
+    get,
+    path = "/admin/policy-routes",
+    operation_id = "policyRoutes",
+    params(RoutesQuery),
+    responses((status = 200, body = PolicyRoutes, description = "The decisions of all reachable nodes."), BadRequest),
+)]
+pub async fn list(
+    LocalNode(state): LocalNode,
+    Query(query): Query<RoutesQuery>,
+) -> Result<Json<PolicyRoutes>, Problem> {
+    let reports = state.peers.request_classes(&ClassFilter::All).await;
+    let mut routes = combine(&state, reports).await;
+    routes.decisions.truncate(query.limit.unwrap_or(usize::MAX));
+    Ok(Json(routes))
+}
+
+/// The recent rejections in the classes that have this name.
+pub async fn rejections_of(state: &AdminState, name: &str) -> Vec<RouteDecision> {
+    let filter = ClassFilter::RejectionsOf(canonical_name(name).into());
+    let reports = state.peers.request_classes(&filter).await;
+    if reports.values().flatten().all(|report| report.classes.is_empty()) {
+        return Vec::new();
+    }
+
+    let mut rejections = combine(state, reports).await.decisions;
+    rejections.retain(|it| it.age_seconds.is_none_or(|age| age <= RECENT_REQUESTS.as_secs()));
+    rejections.truncate(MAX_REJECTIONS);
+    rejections
+}
+
+async fn combine(state: &AdminState, reports: PerNode<ClassReport>) -> PolicyRoutes {
+    let policies = state.policies.clone();
+    let view = state.metadata.view();
+    state.env.blocking(move || routes::combine(&policies, &view, &reports)).await
+}

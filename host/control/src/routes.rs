@@ -1,0 +1,133 @@
+//! Combines the nodes' tables of request classes into one list of decisions. Blocks.
+
+use headwater_metadata::{NodeId, View};
+use headwater_node_api::routes::{PolicyRoutes, RouteAction, RouteDecision, UnmatchedRule, rough_duration};
+use headwater_node_peer::PerNode;
+use headwater_policy::rules::RouteCoverage;
+use headwater_policy::{ClassDecision, ClassKey, ClassReport, Policies, RouteVerdict};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::time::Duration;
+
+/// A node that has run for less may not have seen a daily job.
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// The decisions in `reports`, with the routes that made them if the active policy is `rules`.
+pub fn combine(policies: &Policies, view: &View, reports: &PerNode<ClassReport>) -> PolicyRoutes {
+    let mut caveats = caveats(reports);
+    for (node, report) in reports {
+        if let Err(error) = report {
+            caveats.push(format!("the requests of node {node} are missing: {error}"));
+        }
+    }
+
+    let mut coverage = route_coverage(policies, view).unwrap_or_else(|error| {
+        caveats.push(format!("cannot tell which routes apply: {error}"));
+        None
+    });
+
+    let mut rows = BTreeMap::new();
+    for (node, report) in reports {
+        let Ok(report) = report else { continue };
+        for class in &report.classes {
+            for decision in &class.decisions {
+                let mut row = describe(*node, report, &class.key, decision);
+                let line = coverage.as_mut().and_then(|coverage| coverage.add(&decision.example));
+                row.rule_line = line.filter(|_| row.current).map(|line| line as u64);
+
+                let class = (row.name.clone(), row.client.clone(), row.operation.clone());
+                match rows.entry((class, decision.verdict.clone())) {
+                    Entry::Vacant(entry) => _ = entry.insert(row),
+                    Entry::Occupied(entry) => add(entry.into_mut(), row),
+                }
+            }
+        }
+    }
+
+    let mut decisions = Vec::from_iter(rows.into_values());
+    decisions.sort_by_key(|row| (row.action != RouteAction::Reject, !row.current, Reverse(row.count)));
+
+    let unreached = coverage.iter().flat_map(RouteCoverage::unreached);
+    let unmatched_rules =
+        unreached.map(|rule| UnmatchedRule { line: rule.line as u64, path: rule.path }).collect();
+    PolicyRoutes { total: decisions.len() as u64, decisions, unmatched_rules, caveats }
+}
+
+/// Why the nodes that have reported may not know all clients.
+pub fn caveats(reports: &PerNode<ClassReport>) -> Vec<String> {
+    let mut nodes_by_caveat = BTreeMap::<String, Vec<String>>::new();
+    let mut merged = 0;
+    for (node, report) in reports {
+        let Ok(report) = report else { continue };
+        merged += report.classes.iter().filter(|class| class.key.is_merged()).count();
+
+        let caveat = match report.recorded_for {
+            None => "an older release keeps only a sample of the last hour's admitted requests".to_owned(),
+            Some(time) if time < DAY => {
+                format!("requests are known only since the start {} ago", rough_duration(time.as_secs()))
+            }
+            Some(_) => continue,
+        };
+        nodes_by_caveat.entry(caveat).or_default().push(node.to_string());
+    }
+
+    let mut caveats = Vec::new();
+    for (caveat, nodes) in nodes_by_caveat {
+        let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+        caveats.push(format!("on {noun} {}, {caveat}", nodes.join(", ")));
+    }
+    if merged > 0 {
+        let classes = if merged == 1 { "class has" } else { "classes have" };
+        caveats.push(format!("{merged} {classes} many names or addresses, for which one example stands"));
+    }
+    caveats
+}
+
+fn route_coverage(policies: &Policies, view: &View) -> Result<Option<RouteCoverage>, String> {
+    let digest = view.active_policy().policy;
+    let config = &view.policy_settings().config;
+    if config.text().is_empty() {
+        return Ok(None);
+    }
+
+    let trial = policies.trial_configured(digest, config).map_err(|error| error.to_string())?;
+    RouteCoverage::new(&trial, config).map_err(|error| error.to_string())
+}
+
+fn describe(node: NodeId, report: &ClassReport, key: &ClassKey, decision: &ClassDecision) -> RouteDecision {
+    let (action, status) = match decision.verdict {
+        RouteVerdict::Reject(status, _) => (RouteAction::Reject, Some(status)),
+        RouteVerdict::Serve => (RouteAction::Serve, None),
+        RouteVerdict::Forward => (RouteAction::Forward, None),
+        RouteVerdict::Redirect(_) => (RouteAction::Redirect, None),
+        RouteVerdict::Admit => (RouteAction::Admit, None),
+    };
+    RouteDecision {
+        operation: key.operation.as_str().to_owned(),
+        name: key.names.to_string(),
+        client: key.clients.map(|clients| clients.to_string()),
+        merged: key.is_merged(),
+        action,
+        status,
+        reason: decision.verdict.text().map(str::to_owned),
+        count: decision.count,
+        age_seconds: report.age(decision).map(|age| age.as_secs()),
+        current: report.is_current(decision),
+        rule_line: None,
+        nodes: vec![node.0],
+        example: decision.example.to_string(),
+    }
+}
+
+/// Adds a row of the same class and verdict. The later of the two gives the details.
+fn add(row: &mut RouteDecision, mut other: RouteDecision) {
+    if (!other.current, other.age_seconds) < (!row.current, row.age_seconds) {
+        std::mem::swap(row, &mut other);
+    }
+
+    row.count += other.count;
+    row.nodes.extend(other.nodes);
+    row.nodes.sort_unstable();
+    row.nodes.dedup();
+}

@@ -1,0 +1,175 @@
+use super::*;
+use crate::routing::{Decision, RequestData};
+use headwater_metadata::NodeId;
+use std::net::Ipv4Addr;
+
+const SERVE: Action = Action::Route(Decision::Here);
+const DAY: u64 = 24 * 3600;
+
+fn request(path: &str, client: &str) -> RequestData {
+    RequestData { path: path.to_owned(), client: client.parse().ok(), ..RequestData::default() }
+}
+
+fn record(table: &RequestClasses, now: u64, operation: Operation, request: &RequestData, action: &Action) {
+    let routed = Routed { operation, ownership: Ownership::Unplaced, action, request };
+    table.record(Duration::from_secs(now), routed, || vec!["x-key".to_owned()]);
+}
+
+fn append(table: &RequestClasses, now: u64, path: &str, client: &str) {
+    record(table, now, Operation::Append, &request(path, client), &SERVE);
+}
+
+fn report(table: &RequestClasses, now: u64) -> ClassReport {
+    table.report(Duration::from_secs(now), &ClassFilter::All)
+}
+
+fn describe(class: &RequestClass) -> String {
+    let clients = class.key.clients.map(|clients| clients.to_string());
+    format!("{} {}", class.key.names, clients.unwrap_or_default())
+}
+
+fn total(report: &ClassReport) -> u64 {
+    report.classes.iter().flat_map(|class| &class.decisions).map(|decision| decision.count).sum()
+}
+
+/// Spreads consecutive numbers like generated ids.
+fn id(number: u64) -> u64 {
+    number.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}
+
+#[test]
+fn a_class_has_its_decisions_with_counts_and_times() {
+    let table = RequestClasses::new(Duration::ZERO);
+    let billing = request("/billing/a", "10.2.0.5");
+    for (now, node) in [(1, 2), (2, 3), (30, 2)] {
+        record(&table, now, Operation::Append, &billing, &Action::Route(Decision::Redirect(NodeId(node))));
+    }
+    table.policy_changed();
+    record(&table, 40, Operation::Append, &billing, &Action::Reject(403, "closed".into()));
+
+    let report = report(&table, 100);
+    let [class] = &report.classes[..] else { panic!("{report:?}") };
+    let decisions = class.decisions.iter().map(|decision| {
+        let age = report.age(decision).unwrap().as_secs();
+        (decision.verdict.clone(), decision.count, age, report.is_current(decision))
+    });
+    let expected = [
+        (RouteVerdict::Redirect(None), 3, 70, false),
+        (RouteVerdict::Reject(403, "closed".into()), 1, 60, true),
+    ];
+    assert_eq!(Vec::from_iter(decisions), expected);
+
+    for (name, count) in [("/billing/a", 1), ("/billing/b", 0)] {
+        let filter = ClassFilter::RejectionsOf(name.to_owned());
+        assert_eq!(total(&table.report(Duration::from_secs(100), &filter)), count, "{name}");
+    }
+}
+
+#[test]
+fn an_earlier_release_gets_the_recent_admitted_requests() {
+    let table = RequestClasses::new(Duration::ZERO);
+    append(&table, 0, "/old", "10.0.0.1");
+    append(&table, 5000, "/new", "10.0.0.1");
+    record(&table, 5000, Operation::Read, &request("/no", "10.0.0.1"), &Action::Reject(403, "no".into()));
+
+    let sample = report(&table, 5000).to_sample();
+    assert_eq!(Vec::from_iter(sample.iter().map(ToString::to_string)), ["append /new from 10.0.0.1"]);
+
+    let converted = ClassReport::from_sample(sample);
+    assert_eq!(describe(&converted.classes[0]), "/new 10.0.0.1");
+    assert!(converted.is_recent(converted.classes[0].last_admitted().unwrap()));
+}
+
+#[test]
+fn a_class_expires_after_eight_days() {
+    let table = RequestClasses::new(Duration::ZERO);
+    append(&table, 0, "/weekly", "10.0.0.1");
+    assert_eq!(report(&table, 7 * DAY).classes.len(), 1);
+    assert_eq!(report(&table, 8 * DAY).classes.len(), 0);
+}
+
+#[test]
+fn changing_reasons_displace_only_rejections_and_quote_no_header() {
+    let table = RequestClasses::new(Duration::ZERO);
+    append(&table, 0, "/a", "10.0.0.1");
+    let mut keyed = request("/a", "10.0.0.1");
+    keyed.headers.insert("x-key".to_owned(), "s3cret".repeat(50));
+    for now in 1..20 {
+        let reason = format!("attempt {now} with {}", "s3cret".repeat(20));
+        record(&table, now, Operation::Append, &keyed, &Action::Reject(403, reason.into()));
+    }
+
+    let report = report(&table, 20);
+    let class = &report.classes[0];
+    assert!(class.last_admitted().is_some());
+    let mut reasons = Vec::from_iter(class.decisions.iter().filter_map(|decision| decision.verdict.text()));
+    reasons.sort_unstable();
+    assert_eq!(reasons, Vec::from_iter((15..20).map(|now| format!("attempt {now} with ..."))));
+}
+
+#[test]
+fn a_hundred_quiet_classes_outlast_a_million_fresh_names() {
+    let table = RequestClasses::new(Duration::ZERO);
+    let quiet = Vec::from_iter((0..100).map(|number| format!("/billing/{number}")));
+    for name in &quiet {
+        append(&table, 0, name, "10.0.0.1");
+    }
+
+    let mut fresh = request("", "10.0.0.1");
+    for number in 0..1_000_000 {
+        fresh.path = format!("/replies/{number}");
+        record(&table, number * DAY / 1_000_000, Operation::Append, &fresh, &SERVE);
+    }
+
+    let report = report(&table, DAY);
+    let classes = Vec::from_iter(report.classes.iter().map(describe));
+    assert!(quiet.iter().all(|name| classes.contains(&format!("{name} 10.0.0.1"))));
+    assert_eq!(total(&report), 1_000_100);
+    assert!(table.table.lock().index.len() <= classes.len() + MAX_ALIASES);
+}
+
+#[test]
+fn no_flood_merges_a_class_elsewhere() {
+    type Flood = fn(u64) -> (String, String);
+    fn backend(name: String) -> (String, String) {
+        (name, "10.0.0.1".to_owned())
+    }
+    let floods: [(&str, Flood); 9] = [
+        ("/replies/* 10.0.0.1", |n| backend(format!("/replies/{:016x}", id(n)))),
+        ("/* 10.0.0.1", |n| backend(format!("/{:016x}", id(n)))),
+        ("/*/log 10.0.0.1", |n| backend(format!("/{n}/log"))),
+        ("/*/* 10.0.0.1", |n| backend(format!("/{:016x}/{:016x}", id(n), id(n + 1)))),
+        ("/billing/job-* 10.0.0.1", |n| backend(format!("/billing/job-{n}"))),
+        ("/t/*/rooms/* 10.0.0.1", |n| backend(format!("/t/{}/rooms/{n}", n % 500))),
+        ("/long/* 10.0.0.1", |n| backend(format!("/long/{n}{}", "x".repeat(4000)))),
+        ("/billing/1 172.16.0.0/16", |n| {
+            ("/billing/1".to_owned(), Ipv4Addr::from_bits(0xac10_0000 + n as u32 * 13).to_string())
+        }),
+        ("/feed/* 2001:db8::/32", |n| (format!("/feed/{n}"), format!("2001:db8:{n:x}::1"))),
+    ];
+
+    for (merged, flood) in floods {
+        let table = RequestClasses::new(Duration::ZERO);
+        let mut quiet = Vec::new();
+        for number in 0..9_000 {
+            let (name, client) = flood(number);
+            append(&table, 0, &name, &client);
+
+            if number % 90 == 0 {
+                let kinds =
+                    [format!("/billing/{number}"), format!("/team{number}/a"), format!("/audit{number}")];
+                let name = &kinds[quiet.len() % kinds.len()];
+                append(&table, 0, name, "10.0.0.1");
+                quiet.push(format!("{name} 10.0.0.1"));
+            }
+        }
+
+        let report = report(&table, 0);
+        let classes = Vec::from_iter(report.classes.iter().map(describe));
+        let lost = Vec::from_iter(quiet.iter().filter(|class| !classes.contains(class)));
+        assert_eq!(lost, Vec::<&String>::new(), "{merged}");
+        assert!(classes.iter().any(|class| class == merged), "{merged}: {:?}", &classes[..3]);
+        assert_eq!(total(&report), 9_100, "{merged}");
+        assert!(report.classes.iter().map(RequestClass::bytes).sum::<usize>() <= MAX_BYTES, "{merged}");
+    }
+}
