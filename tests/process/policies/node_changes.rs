@@ -2,7 +2,7 @@
 
 use super::outages::{REQUIRE, expect_on};
 use anyhow::{Result, ensure};
-use headwater_harness::{Cluster, placed_stream, run};
+use headwater_harness::{Cluster, eventually, placed_stream, run};
 use serde_json::Value;
 
 /// Three nodes with these labels, and the streams `/de/a`, which requires `land=de`, and `/free`.
@@ -49,6 +49,35 @@ fn a_change_that_strands_streams_warns_and_has_a_dry_run() {
             ensure!(output.status.success() && output.stderr.is_empty(), "{output:?}");
         }
         expect_on(&cluster, "remove 2 --force", 0, &warning).await?;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_node_that_is_out_of_service_gets_the_same_warnings() {
+    run(async {
+        let cluster = start(["land=fr", "land=de", "land=fr"]).await?;
+        let warning = ["would leave 1 of 2", "/de/a: rule \"/de/\" requires land=de"];
+        let expect_warnings = async || {
+            for change in ["label 2 land=DE", "label 2 --remove land", "slots 2 0", "drain 2", "remove 2"] {
+                expect_on(&cluster, &format!("{change} --dry-run"), 0, &warning).await?;
+            }
+            expect_on(&cluster, "label 2 disk=ssd --dry-run", 0, &["would leave 0 of 2"]).await
+        };
+
+        expect_on(&cluster, "drain 2", 0, &[]).await?;
+        expect_warnings().await?;
+        expect_on(&cluster, "undrain 2", 0, &[]).await?;
+
+        cluster.node(2).terminate().await?;
+        eventually("node 2 has stopped", || async {
+            let node = cluster.node(1).admin().node(2).await?;
+            ensure!(node["state"] == "evicted", "{node}");
+            Ok(())
+        })
+        .await?;
+        expect_warnings().await?;
+        expect_on(&cluster, "label 2 land=DE", 0, &["warning: ", "will leave 1 of 2"]).await?;
         Ok(())
     });
 }

@@ -200,9 +200,11 @@ async fn try_streams(
         Scope::Drain(node) => OutageOptions { survive: None, drain: Some(*node) },
         Scope::Change(node) => {
             let id = node.id;
-            let changed = next.with_node(Node::clone(node));
+            // A node that is out of service would seem to be of no use to any stream, before and after.
+            let before = next.with_node_in_service(id);
+            let after = next.with_node(Node::clone(node)).with_node_in_service(id);
             let streams =
-                compare(state, next, &changed, PLACEMENT_TIME, move |policies, before, after, has_time| {
+                compare(state, &before, &after, PLACEMENT_TIME, move |policies, before, after, has_time| {
                     rehearsal::node_change(policies, before, after, id, from, has_time)
                 });
             return streams.await;
@@ -211,7 +213,12 @@ async fn try_streams(
     check_possible(next, options)?;
 
     let streams = compare(state, active, next, PLACEMENT_TIME, move |policies, active, next, has_time| {
-        rehearsal::placements(policies, active, next, options, from, has_time)
+        let Some(node) = options.drain else {
+            return rehearsal::placements(policies, active, next, options, from, has_time);
+        };
+        let active = active.with_node_in_service(node);
+        let next = next.with_node_in_service(node);
+        rehearsal::placements(policies, &active, &next, options, from, has_time)
     });
     let mut streams = streams.await?;
 

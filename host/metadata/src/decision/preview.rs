@@ -1,11 +1,12 @@
 //! Hypothetical views, for planning with a policy or a node that differs from the cluster's.
 
 use super::Settings;
-use crate::model::{Digest, StreamId};
-use crate::records::Node;
+use crate::model::{Digest, NodeId, Session, StreamId};
+use crate::records::{Live, LiveExtension, Node, Progress, Reported};
 use crate::state::State;
 use crate::view::View;
 use imbl::{OrdMap, OrdSet};
+use std::sync::Arc;
 
 #[doc(hidden)]
 impl State {
@@ -20,6 +21,26 @@ impl State {
     pub fn with_node(&self, node: Node) -> View {
         let mut state = self.clone();
         state.put_node(node);
+        state.view()
+    }
+
+    /// A view in which a node runs, and is neither draining nor set aside, unless it was removed. It must only be
+    /// used for planning.
+    pub fn with_node_in_service(&self, id: NodeId) -> View {
+        let Some(node) = self.node(id).filter(|_| !self.is_removed(id)) else { return self.view() };
+        // A stopped node borrows the registration of another, so that it adds no engine to the cluster.
+        let Some(model) = node.live.as_ref().or_else(|| self.sessions().next()) else { return self.view() };
+        let session = Session { node: id, epoch: node.highest };
+        let live = Live { session, leaving: false, added: LiveExtension::default(), ..Live::clone(model) };
+
+        let mut state = self.clone();
+        state.put_node(Node { live: Some(Arc::new(live)), draining: false, ..node.clone() });
+        state.live.insert(session, Progress::default());
+        // Once one node has reported its load, only those that have are candidates.
+        let has_reports = self.registered_nodes().any(|other| self.reported(other.id).is_some());
+        if has_reports && self.reported(id).is_none() {
+            state.loads.insert(id, Reported::default());
+        }
         state.view()
     }
 
