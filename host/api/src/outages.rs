@@ -47,6 +47,9 @@ pub struct Outage {
     pub examples: Vec<RegressionExample>,
     /// The streams on which the policy would fail, so that the native rule would choose their node.
     pub fallbacks: u64,
+    /// For a `change` of a node, the open streams that the policy permits where they are now, but not afterwards.
+    #[serde(default)]
+    pub forbidden: u64,
     /// The remaining nodes that accept or have streams.
     pub survivors: Vec<Survivor>,
     /// The survivor with most streams. Null if no stream has a node.
@@ -114,6 +117,7 @@ impl Outage {
         self.streams += other.streams;
         self.stranded += other.stranded;
         self.fallbacks += other.fallbacks;
+        self.forbidden += other.forbidden;
         self.ends_probation |= other.ends_probation;
         for example in other.examples {
             self.add_example(example);

@@ -83,6 +83,35 @@ fn a_node_that_is_out_of_service_gets_the_same_warnings() {
 }
 
 #[test]
+fn a_label_counts_the_open_streams_that_it_forbids() {
+    run(async {
+        let cluster = start(["land=fr", "land=de", "land=fr"]).await?;
+        placed_stream(&cluster, cluster.node(1), "/de/b").await?;
+        let no_node = ["would leave 2 open streams", "label a node that the policy permits"];
+        expect_on(&cluster, "label 2 land=fr --dry-run", 0, &no_node).await?;
+
+        expect_on(&cluster, "label 3 land=de", 0, &[]).await?;
+        let expect_forbidden = async |change: &str, count: u64| {
+            let report = expect_on(&cluster, &format!("label {change} --dry-run --json"), 0, &[]).await?;
+            let report: Value = serde_json::from_str(&report)?;
+            ensure!(report["forbidden"] == count && report["stranded"] == 0, "{change}: {report}");
+            Ok(())
+        };
+        expect_forbidden("2 --remove land", 2).await?;
+        expect_forbidden("2 disk=ssd", 0).await?;
+        expect_forbidden("3 land=fr", 0).await?;
+
+        let warning = [
+            "warning: the new labels of node 2 will leave 2 open streams",
+            "run `headwater rebalance` to move",
+        ];
+        expect_on(&cluster, "label 2 land=fr", 0, &warning).await?;
+        // They are forbidden already, so another label is not the cause.
+        expect_forbidden("2 disk=ssd", 0).await
+    });
+}
+
+#[test]
 fn doctor_fails_for_a_rule_that_has_shrunk_and_for_a_lost_quorum() {
     run(async {
         let cluster = start(["land=fr", "land=de", "land=de"]).await?;

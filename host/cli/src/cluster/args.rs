@@ -89,7 +89,8 @@ pub enum ClusterCommand {
         /// Comma-separated labels to remove. Can be repeated.
         #[arg(long, value_name = "K")]
         remove: Vec<String>,
-        /// Change nothing, and report the streams that the active policy would leave without a node.
+        /// Change nothing, and report the streams that the active policy would leave without a node, or forbid on the
+        /// node where they are open.
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]

@@ -86,6 +86,9 @@ impl Change {
             return Ok(());
         }
         out!("{}", self.describe(outage, "would"));
+        if outage.forbidden > 0 {
+            out!("{}", self.describe_forbidden(outage, "would"));
+        }
         if let Some(busiest) = outage.busiest {
             let subject = match self {
                 Change::Slots(_) | Change::Labels { .. } => "once all are placed again, the busiest node",
@@ -97,8 +100,13 @@ impl Change {
     }
 
     fn warn(&self, rehearsal: &Rehearsal) {
-        for outage in rehearsal.outages.iter().filter(|outage| outage.stranded + outage.fallbacks > 0) {
-            note!("warning: {}", self.describe(outage, "will"));
+        for outage in &rehearsal.outages {
+            if outage.stranded + outage.fallbacks > 0 {
+                note!("warning: {}", self.describe(outage, "will"));
+            }
+            if outage.forbidden > 0 {
+                note!("warning: {}", self.describe_forbidden(outage, "will"));
+            }
         }
         if rehearsal.remaining > 0 {
             let sampled = rehearsal.streams + rehearsal.remaining;
@@ -106,15 +114,19 @@ impl Change {
         }
     }
 
-    /// `will` is that word, or "would".
-    fn describe(&self, outage: &Outage, will: &str) -> String {
-        let Outage { lost: node, stranded, fallbacks, .. } = outage;
-        let subject = match self {
+    fn subject(&self) -> &'static str {
+        match self {
             Change::Slots(_) => "the new slots",
             Change::Labels { .. } => "the new labels",
             Change::Drain { .. } => "a drain",
             Change::Remove { .. } => "the removal",
-        };
+        }
+    }
+
+    /// `will` is that word, or "would".
+    fn describe(&self, outage: &Outage, will: &str) -> String {
+        let Outage { lost: node, stranded, fallbacks, .. } = outage;
+        let subject = self.subject();
         let streams = plural(outage.streams, "sampled stream");
         let mut lines =
             vec![format!("{subject} of {node} {will} leave {stranded} of {streams} without a node")];
@@ -133,5 +145,20 @@ impl Change {
             ));
         }
         Vec::from_iter(lines.iter().map(|line| sanitize(line))).join("\n")
+    }
+
+    fn describe_forbidden(&self, outage: &Outage, will: &str) -> String {
+        let subject = self.subject();
+        let node = sanitize(&outage.lost);
+        let streams = plural(outage.forbidden, "open stream");
+        let remedy = if outage.stranded > 0 {
+            "add or label a node that the policy permits, and run `headwater rebalance` to move them"
+        } else {
+            "run `headwater rebalance` to move them"
+        };
+        format!(
+            "{subject} of {node} {will} leave {streams} of the sample on a node that the policy forbids\n\
+             after the change, {remedy}; `headwater rebalance --status` lists them"
+        )
     }
 }

@@ -7,12 +7,13 @@ use super::outages::report_decision;
 use super::sample::{self, Case};
 use super::{Findings, hash};
 use headwater_metadata::decision::Trigger;
-use headwater_metadata::{NodeId, Ownership, Stream, View};
+use headwater_metadata::{Effective, NodeId, Ownership, Placement, Stream, View};
 use headwater_node_api::outages::Outage;
 use headwater_node_api::rehearsal::SampleCursor;
 use headwater_policy::{Planner, Policies};
 
 /// Reports, as one outage, the streams that get a node in `before` and none in `after`, in which `node` differs.
+/// It also counts the open streams that `after` forbids where they are.
 pub fn node_change(
     policies: &Policies,
     before: &View,
@@ -38,6 +39,8 @@ pub fn node_change(
     let mut findings = Findings::starting_at(from);
     findings.is_made_up = cases.iter().all(|case| case.is_made_up);
     findings.try_each(cases, name, has_time, |_, case| {
+        report.forbidden += u64::from(becomes_forbidden(&planner, before, after, &case.stream));
+
         let previous = case.stream.ownership.last_node();
         let ownership = previous.map_or(Ownership::Unplaced, Ownership::Closed);
         let stream = Stream { ownership, ..Stream::clone(&case.stream) };
@@ -55,4 +58,11 @@ pub fn node_change(
 
     report.find_busiest();
     Findings { outages: vec![report], ..findings }
+}
+
+/// Any owner counts, because a policy may judge a node by the labels of the others.
+fn becomes_forbidden(placement: &dyn Placement, before: &View, after: &View, stream: &Stream) -> bool {
+    let Effective::Opened(owner) = before.effective(stream) else { return false };
+    after.permits(placement, stream, owner.node).is_err()
+        && before.permits(placement, stream, owner.node).is_ok()
 }
