@@ -212,7 +212,11 @@ pub(crate) fn validate(
             && fault.is_some_and(|it| it.needs_budget)
         {
             *why += &match budget.larger().find(|more| !attempt(*more, None).is_err_and(is_out_of_fuel)) {
-                Some(enough) => format!(". `headwater policy build FILE --fuel {enough}` is enough"),
+                Some(enough) => format!(
+                    ". A budget of {enough} is enough: set `fuel = {enough}` under [package.metadata.headwater] in \
+                     Cargo.toml, or `headwater.fuel` in package.json. Without a project, use the output of \
+                     `headwater policy build FILE --fuel {enough}`"
+                ),
                 None => ". No budget is enough: look for an endless loop".to_owned(),
             };
         }

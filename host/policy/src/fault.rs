@@ -38,7 +38,11 @@ impl Fault {
         let cause = cause_of(error);
         let needs_budget = cause == Cause::Fuel && store.data().allowance.raisable_budget().is_some();
         let mut fault = Fault { needs_budget, ..Fault::of(cause, describe(store, error)) };
-        if let Some(message) = describe_memory_limit(store, error).filter(|_| cause != Cause::Fuel) {
+        let message = match cause {
+            Cause::Fuel => describe_fuel_limit(store, error),
+            _ => describe_memory_limit(store, error),
+        };
+        if let Some(message) = message {
             fault.message = message.into();
         }
         fault
@@ -95,10 +99,14 @@ pub(crate) fn check_exception(store: &mut Store<Guest>) -> wasmtime::Result<()> 
 
 fn describe(store: &Store<Guest>, error: &wasmtime::Error) -> String {
     guest_message(store, error).unwrap_or_else(|| match error.downcast_ref::<Trap>() {
-        Some(Trap::OutOfFuel) => store.data().allowance.exceeded(),
+        Some(Trap::OutOfFuel) => store.data().allowance.exceeded_replicated(),
         Some(trap) => trap.to_string(),
         None => "invalid result or size limit exceeded".to_owned(),
     })
+}
+
+fn describe_fuel_limit(store: &Store<Guest>, error: &wasmtime::Error) -> Option<String> {
+    guest_message(store, error).is_none().then(|| store.data().allowance.exceeded())
 }
 
 fn describe_memory_limit(store: &Store<Guest>, error: &wasmtime::Error) -> Option<String> {

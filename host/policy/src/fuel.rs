@@ -109,14 +109,20 @@ impl Allowance {
         self.budget.filter(|budget| *budget < FuelBudget::MAX)
     }
 
-    /// The error of a call that used it up. It fits in a reason, and is the same on every node.
+    /// The error of a call that used it up, for logs and tools. It fits in a reason.
     pub(crate) fn exceeded(self) -> String {
+        self.error("`fuel` in [package.metadata.headwater] or `headwater.fuel` in package.json")
+    }
+
+    /// The same for the replicated state, where every release must write the same text.
+    pub(crate) fn exceeded_replicated(self) -> String {
+        self.error("the budget with `headwater policy build --fuel`")
+    }
+
+    fn error(self, setting: &str) -> String {
         let Allowance { call, fuel, .. } = self;
         let remedy = match self.raisable_budget() {
-            Some(budget) => format!(
-                " or raise the budget with `headwater policy build --fuel` (now {budget}, at most {})",
-                FuelBudget::MAX
-            ),
+            Some(budget) => format!(" or raise {setting} (now {budget}, at most {})", FuelBudget::MAX),
             None => String::new(),
         };
         format!("{OUT_OF_FUEL}: `{call}` needs more than {fuel}; do less work in it{remedy}")
@@ -135,6 +141,19 @@ mod tests {
         assert_eq!(FuelBudget::of(&largest), Ok(FuelBudget::MAX));
         assert_eq!(FuelBudget(2).apply_to(&largest), FuelBudget(2).apply_to(plain));
         assert_eq!(FuelBudget::STANDARD.apply_to(&largest).unwrap(), plain);
+    }
+
+    #[test]
+    fn the_advice_fits_in_a_reason_and_the_replicated_text_is_that_of_the_releases() {
+        let allowance = Allowance { call: "set-context", fuel: 800_000_000, budget: Some(FuelBudget(16)) };
+        let reason = format!("the policy failed: {}", allowance.exceeded());
+        assert!(reason.contains("[package.metadata.headwater]"), "{reason}");
+        assert!(reason.len() <= headwater_metadata::decision::MAX_REASON, "{reason}");
+        assert_eq!(
+            allowance.exceeded_replicated(),
+            "out of fuel: `set-context` needs more than 800000000; do less work in it or raise the budget with \
+             `headwater policy build --fuel` (now 16, at most 64)"
+        );
     }
 
     #[test]

@@ -90,24 +90,26 @@ fn the_documented_commands_activate_a_policy() {
     });
 }
 
+/// Runs a command in `dir`, checks its exit code, and returns what it printed.
+fn headwater(dir: &Path, arguments: &str, variables: &[(&str, &str)], code: i32) -> Result<String> {
+    let output = std::process::Command::new(env!("CARGO_BIN_EXE_headwater"))
+        .args(arguments.split(' '))
+        .current_dir(dir)
+        .env("CARGO_TARGET_DIR", Workspace::default().root().join("target/newcomer"))
+        .env_remove("CARGO_MANIFEST_DIR")
+        .env_remove("RUSTFLAGS")
+        .envs(variables.iter().copied())
+        .output()?;
+    let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+    ensure!(output.status.code() == Some(code), "{arguments}: {text}");
+    Ok(text)
+}
+
 #[test]
 #[allow(clippy::disallowed_methods, reason = "runs the toolchain on real files")]
 fn a_moved_crate_builds_with_its_rustflags_and_reports_output_and_panics() -> Result<()> {
     let root = Workspace::default().root().to_owned();
     let temporary = tempfile::tempdir()?;
-    let headwater = |dir: &Path, arguments: &str, variables: &[(&str, &str)], code: i32| {
-        let output = std::process::Command::new(env!("CARGO_BIN_EXE_headwater"))
-            .args(arguments.split(' '))
-            .current_dir(dir)
-            .env("CARGO_TARGET_DIR", root.join("target/newcomer"))
-            .env_remove("CARGO_MANIFEST_DIR")
-            .env_remove("RUSTFLAGS")
-            .envs(variables.iter().copied())
-            .output()?;
-        let text = String::from_utf8([output.stdout, output.stderr].concat())?;
-        ensure!(output.status.code() == Some(code), "{arguments}: {text}");
-        Ok(text)
-    };
     headwater(temporary.path(), "policy new flags", &[], 0)?;
     let dir = temporary.path().join("another name");
     std::fs::rename(temporary.path().join("flags"), &dir)?;
@@ -147,4 +149,30 @@ fn a_moved_crate_builds_with_its_rustflags_and_reports_output_and_panics() -> Re
         headwater(&dir, "policy test core.policy.wasm scenarios/basic.toml --config bad.conf", &[], 1)?;
     ensure!(error.contains("bad.conf: ") && error.contains("line 2: expected `exclude"), "{error}");
     Ok(())
+}
+
+/// Needs more than the standard fuel of a placement.
+const SLOW_DECISION: &str = "(0..150_000_u32).for_each(|step| _ = std::hint::black_box(step)); let best";
+
+#[test]
+fn a_crate_that_needs_more_fuel_follows_the_advice() -> Result<()> {
+    let temporary = tempfile::tempdir()?;
+    headwater(temporary.path(), "policy new hungry", &[], 0)?;
+    let dir = temporary.path().join("hungry");
+    std::fs::copy(Workspace::default().root().join("Cargo.lock"), dir.join("Cargo.lock"))?;
+    let source = std::fs::read_to_string(dir.join("src/decide.rs"))?;
+    std::fs::write(dir.join("src/decide.rs"), source.replace("let best", SLOW_DECISION))?;
+    let expect = |arguments: &str, code: i32, expected: &str| {
+        let printed = headwater(&dir, arguments, &[], code)?;
+        ensure!(printed.contains(expected), "{arguments}: {printed}");
+        Ok(())
+    };
+
+    expect("policy test", 1, "raise `fuel` in [package.metadata.headwater]")?;
+    expect("policy check hungry.wasm", 1, "is enough: set `fuel = ")?;
+    expect("policy build --fuel 64", 0, "under [package.metadata.headwater] in Cargo.toml to 64")?;
+
+    let manifest = std::fs::read_to_string(dir.join("Cargo.toml"))?;
+    std::fs::write(dir.join("Cargo.toml"), manifest + "[package.metadata.headwater]\nfuel = 64\n")?;
+    expect("policy test scenarios/basic.toml", 0, "4 of 4 cases passed")
 }

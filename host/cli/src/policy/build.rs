@@ -2,6 +2,7 @@
 //!
 //! A crate requires cargo and the `wasm32-unknown-unknown` target. JavaScript requires Node and `jco`.
 
+use super::cargo_settings;
 use crate::output::format::sanitize;
 use crate::output::{out, print_json};
 use anyhow::{Context, anyhow};
@@ -27,8 +28,9 @@ pub struct BuildArgs {
     /// Fuel budget: how many instructions a call may run, as a multiple of the standard, from 1 to 64. It is stored
     /// in the component.
     ///
-    /// Defaults to `headwater.fuel` in package.json, else to 16 for JavaScript and 1 otherwise. More than 1 needs
-    /// cluster version 16.
+    /// It applies to this build only. Defaults to `fuel` under `[package.metadata.headwater]` in Cargo.toml or to
+    /// `headwater.fuel` in package.json, else to 16 for JavaScript and 1 otherwise. More than 1 needs cluster
+    /// version 16.
     #[arg(long, value_name = "MULTIPLE")]
     fuel: Option<FuelBudget>,
 }
@@ -53,46 +55,81 @@ pub fn run(args: &BuildArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
     Ok(Exit::Done)
 }
 
+/// A component that has not been written yet.
+struct Built {
+    component: Vec<u8>,
+    default_file: PathBuf,
+    /// The budget without `--fuel`. `None` keeps that of the component.
+    budget: Option<FuelBudget>,
+    /// Where a project declares its budget.
+    budget_setting: Option<&'static str>,
+}
+
 /// Builds a component and writes it. Returns it and its file.
 fn build(args: &BuildArgs, env: &Env) -> anyhow::Result<(Vec<u8>, PathBuf)> {
-    let (component, file, budget) = match JavaScriptPolicy::find(&args.source)? {
-        Some(policy) => {
-            let declared = policy.fuel.as_deref().map(str::parse::<FuelBudget>).transpose();
-            let declared =
-                declared.map_err(|error| anyhow!("invalid headwater.fuel in package.json: {error}"))?;
-            let (component, warnings) = policy.build()?;
-            warnings.iter().for_each(|warning| note!("warning: {}", sanitize(warning)));
-            (component, policy.out, args.fuel.or(declared).or(Some(FuelBudget::JAVASCRIPT)))
-        }
-        None => {
-            let (component, file) = build_wasm(&args.source, env)?;
-            (component, file, args.fuel)
-        }
+    let built = if let Some(policy) = JavaScriptPolicy::find(&args.source)? {
+        build_javascript(policy, env.disk.list(&args.source).is_ok())?
+    } else if let Ok(bytes) = env.disk.read(&args.source) {
+        build_wasm(&args.source, bytes)?
+    } else {
+        build_crate(&args.source, env)?
     };
-    let component = match budget {
-        Some(budget) => budget.apply_to(&component)?,
-        None => component,
+
+    let component = match args.fuel.or(built.budget) {
+        Some(budget) => budget.apply_to(&built.component)?,
+        None => built.component,
     };
-    let file = args.out.as_ref().unwrap_or(&file);
+    let file = args.out.as_ref().unwrap_or(&built.default_file);
     env.disk.write_atomic(file, &component).with_context(|| format!("cannot write {}", file.display()))?;
+
+    if let Some(fuel) = args.fuel
+        && let Some(setting) = built.budget_setting
+        && fuel != built.budget.unwrap_or(FuelBudget::STANDARD)
+    {
+        note!(
+            "warning: `policy test`, `check` and `deploy` build the project again, without --fuel; to keep the \
+             budget, set {setting} to {fuel}"
+        );
+    }
     Ok((component, file.clone()))
 }
 
-/// Returns the component of a crate or a Wasm file, and its default location.
-fn build_wasm(source: &Path, env: &Env) -> anyhow::Result<(Vec<u8>, PathBuf)> {
-    let Ok(bytes) = env.disk.read(source) else {
-        let built = build_outside(source, &Toolchain::detect()?)?;
-        return Ok((built.component, source.join(format!("{}.wasm", built.name))));
+fn build_javascript(policy: JavaScriptPolicy, is_package: bool) -> anyhow::Result<Built> {
+    let declared = policy.fuel.as_deref().map(str::parse::<FuelBudget>).transpose();
+    let declared = declared.map_err(|error| anyhow!("invalid headwater.fuel in package.json: {error}"))?;
+    let (component, warnings) = policy.build()?;
+    warnings.iter().for_each(|warning| note!("warning: {}", sanitize(warning)));
+    Ok(Built {
+        component,
+        default_file: policy.out,
+        budget: declared.or(Some(FuelBudget::JAVASCRIPT)),
+        budget_setting: is_package.then_some("`headwater.fuel` in package.json"),
+    })
+}
+
+fn build_crate(directory: &Path, env: &Env) -> anyhow::Result<Built> {
+    let budget = cargo_settings::fuel(env, directory)?;
+    let built = build_outside(directory, &Toolchain::detect()?)?;
+    Ok(Built {
+        component: built.component,
+        default_file: directory.join(format!("{}.wasm", built.name)),
+        budget,
+        budget_setting: Some("`fuel` under [package.metadata.headwater] in Cargo.toml"),
+    })
+}
+
+/// Takes a component as it is, and wraps a core module.
+fn build_wasm(source: &Path, bytes: Vec<u8>) -> anyhow::Result<Built> {
+    let component = if bytes.starts_with(COMPONENT_HEADER) {
+        check_no_imports(&bytes).with_context(|| format!("{} is not a valid policy", source.display()))?;
+        bytes
+    } else {
+        wrap(&bytes).with_context(|| format!("{} is not a valid policy module", source.display()))?
     };
-    let component = match bytes.starts_with(COMPONENT_HEADER) {
-        true => {
-            check_no_imports(&bytes)
-                .with_context(|| format!("{} is not a valid policy", source.display()))?;
-            bytes
-        }
-        false => {
-            wrap(&bytes).with_context(|| format!("{} is not a valid policy module", source.display()))?
-        }
-    };
-    Ok((component, source.with_extension("policy.wasm")))
+    Ok(Built {
+        component,
+        default_file: source.with_extension("policy.wasm"),
+        budget: None,
+        budget_setting: None,
+    })
 }

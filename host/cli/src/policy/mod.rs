@@ -4,6 +4,7 @@ mod activate;
 mod args;
 mod bars;
 mod build;
+mod cargo_settings;
 mod chart;
 mod check;
 mod config;
