@@ -84,7 +84,11 @@ pub enum CheckError {
     #[error("{0}")]
     TooCostly(String),
     /// It imports something.
-    #[error("a policy must have no imports, but this component imports: {}", .0.join(", "))]
+    #[error(
+        "a policy must have no imports, but this component imports: {}. Remove the code that needs them, and \
+         build for a target without WASI: wasm32-unknown-unknown. `headwater policy build` does that for a crate",
+        .0.join(", ")
+    )]
     Imports(Vec<String>),
     /// Fuel does not bound the calls between its inner components.
     #[error(
