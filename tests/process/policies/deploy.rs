@@ -150,6 +150,37 @@ async fn changed_rules_are_one_step_to_roll_back(cluster: &Cluster) -> Result<()
 }
 
 #[test]
+fn test_and_deploy_choose_the_same_configuration_for_a_scenario() {
+    run(async {
+        let cluster = start(1).await?;
+        let refusal = "nodes = [{ id = 1 }]\nplace = [{ name = 'a', stream = '/gpu/a', expect = 'refused' }]";
+        write(&cluster, "probe.wasm", prebuilt("probe")?)?;
+        write(&cluster, "plain.toml", refusal)?;
+        write(&cluster, "own.toml", format!("config = 'refuse /gpu/'\n{refusal}"))?;
+        write(&cluster, "own-rules.toml", format!("config = \"{GPU}\"\n{refusal}"))?;
+        write(&cluster, "lax.conf", "# Refuses nothing")?;
+
+        for (policy, scenario, code, note) in [
+            (
+                "probe.wasm",
+                "own.toml",
+                0,
+                "own.toml: runs with its own `config`; remove that to test lax.conf",
+            ),
+            ("probe.wasm", "plain.toml", 1, ""),
+            ("builtin:rules", "own-rules.toml", 1, ""),
+        ] {
+            let test = format!("policy test {policy} {scenario} --config lax.conf --json");
+            let tested: Value = serde_json::from_str(&headwater(&cluster, &test, code, note).await?.stdout)?;
+            let arguments = format!("{policy} --scenario {scenario} --config lax.conf --dry-run");
+            let deployed = deploy_json(&cluster, &arguments, code).await?;
+            assert_eq!(tested["files"], deployed["scenarios"]["files"], "{test}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn a_requested_probation_warns_of_the_outage_that_would_end_it() {
     run(async {
         let cluster = start(3).await?;

@@ -19,6 +19,7 @@ mod new;
 mod pull;
 mod report;
 mod routes;
+mod runner;
 mod scenarios;
 mod sdk;
 mod shadow;

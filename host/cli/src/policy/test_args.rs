@@ -26,7 +26,7 @@ struct TestFlags {
     /// Scenario files, TOML or JSON, or directories of them. Defaults to `scenarios/` in the project or next to PATH.
     #[arg(value_name = "SCENARIO")]
     scenarios: Vec<PathBuf>,
-    /// Policy configuration. Like a file of rules, it overrides `config` in the scenario files.
+    /// Policy configuration, for the scenarios without a `config` of their own. Rules apply to all scenarios.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Repeat each placement case under the loss of each node and each zone, and fail if a stream then gets no node.

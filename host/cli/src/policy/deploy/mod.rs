@@ -4,11 +4,12 @@ mod diff;
 mod plan;
 
 use super::activate::{Activation, ActivationFlags, Responses, rehearse_and_activate};
-use super::files::{Source, configure, load};
+use super::files::{Source, load};
+use super::runner::Runner;
 use super::scenarios::{self, Scenario};
-use super::{build, check, manage, test};
+use super::{build, manage};
 use crate::client::{AdminClient, decode};
-use crate::output::format::{escape, sanitize, short_digest};
+use crate::output::format::{sanitize, short_digest};
 use crate::output::print_json;
 use crate::paths;
 use anyhow::{Context, Result, bail, ensure};
@@ -16,8 +17,6 @@ use clap::Args;
 use headwater_env::Env;
 use headwater_metadata::decision::Config;
 use headwater_node_api::policies::{FailureMode, Policy, PolicyList};
-use headwater_policy::Loaded;
-use headwater_policy::scenario::Outcome;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
@@ -142,20 +141,20 @@ async fn prepare(client: &AdminClient, env: &Env, args: &DeployArgs, report: &mu
             .with_context(|| format!("cannot load policy {}", args.path.display()))?;
     }
     let policy = load(&source, &component, "")?;
-    if source.config.is_some() {
-        configure(&source, &policy)?;
-    }
     let name = choose_name(args.name.as_deref(), stored(&cluster, &digest), &policy.description().name)?;
     report.name = Some(name.clone());
 
     let is_update = stored(&cluster, &cluster.active).is_some_and(|active| active.name == name);
-    let config = match &source.config {
-        Some(config) => config.clone(),
-        None if is_update => Config::new(&cluster.settings.config),
-        None => Config::default(),
-    };
+    let inherited = if is_update { Config::new(&cluster.settings.config) } else { Config::default() };
     scenarios::keep_for(&mut scenarios, &policy.description().name);
-    run_scenarios(&scenarios, &policy, &config, check::is_rules(&component), report)?;
+    let runner = Runner {
+        source: &source,
+        component: &component,
+        policy: &policy,
+        inherited: Some(inherited),
+        survive: None,
+    };
+    run_scenarios(&runner, &scenarios, report)?;
     Ok(Release { name, digest, component, config: source.config, is_trusted })
 }
 
@@ -173,28 +172,14 @@ fn find_scenarios(env: &Env, source: &Source, args: &DeployArgs) -> Result<Vec<S
 }
 
 /// Fails unless all cases pass.
-fn run_scenarios(
-    scenarios: &[Scenario],
-    policy: &Loaded,
-    deployed: &Config,
-    is_rules: bool,
-    report: &mut Report,
-) -> Result<()> {
-    let mut results = Vec::new();
-    for Scenario { file, suite, .. } in scenarios {
-        let own = suite.config();
-        // A scenario that ran with its own rules would say nothing about those that are deployed.
-        let config = if is_rules || own.is_empty() { deployed } else { &own };
-        let trial =
-            policy.trial(config).with_context(|| format!("cannot configure the policy for {file}"))?;
-        let outcomes = suite.run(&trial)?;
-        note!("{}", escape(test::render(file, &outcomes).trim_end()));
-        results.push((file.clone(), outcomes));
+fn run_scenarios(runner: &Runner<'_>, scenarios: &[Scenario], report: &mut Report) -> Result<()> {
+    let results = runner.run(scenarios)?;
+    for text in results.reports() {
+        note!("{text}");
     }
-    let passed = results.iter().flat_map(|(_, outcomes)| outcomes).all(Outcome::passed);
-    report.scenarios = Some(test::to_json(&policy.description().name, passed, &results));
+    report.scenarios = Some(results.to_json());
     ensure!(
-        passed,
+        results.passed(),
         "a scenario failed, so nothing was changed: correct the policy or the scenario, or select others with \
          --scenario"
     );
