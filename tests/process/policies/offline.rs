@@ -58,6 +58,43 @@ fn finding_no_scenario_is_an_error() {
 }
 
 #[test]
+fn a_scenario_may_be_named_without_its_policy() {
+    run(async {
+        let dir = directory(REQUIRE)?;
+        let dir = dir.path();
+        let route = json!({
+            "name": "local", "here": 1, "operation": "read", "ownership": "unplaced", "expect": "here",
+        });
+        fs::write(dir.join("scenarios/route.json"), json!({ "route": [route] }).to_string())?;
+        fs::write(dir.join("loose.toml"), SCENARIO)?;
+        for (directory, arguments, files) in [
+            (".", "scenarios/de.toml", 1),
+            (".", "scenarios/route.json loose.toml", 2),
+            (".", "loose.toml", 1),
+            (".", "scenarios/", 2),
+            ("scenarios", "de.toml", 1),
+        ] {
+            let report = expect(&dir.join(directory), &format!("policy test {arguments}"), 0, &[]).await?;
+            assert_eq!(report.matches("1 of 1 case passed").count(), files, "{arguments}: {report}");
+        }
+
+        let elsewhere = tempfile::tempdir()?;
+        let test = |file: &str| format!("policy test {}", dir.join(file).display());
+        expect(elsewhere.path(), &test("scenarios/de.toml"), 0, &["1 of 1 case passed"]).await?;
+        expect(elsewhere.path(), &test("loose.toml"), 1, &["without naming its policy"]).await?;
+
+        // Rules stay rules, wherever they are.
+        fs::write(dir.join("scenarios/lax.toml"), REQUIRE.replace("/de/", "/ed/"))?;
+        expect(dir, "policy test scenarios/lax.toml loose.toml", 1, &["0 of 1 case passed"]).await?;
+        for invalid in ["nodes = [", "nodes = 1"] {
+            fs::write(dir.join("scenarios/de.toml"), invalid)?;
+            expect(dir, "policy test scenarios/de.toml", 1, &["invalid scenario scenarios/de.toml"]).await?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn a_path_may_follow_survive() {
     run(async {
         let dir = directory(REQUIRE)?;

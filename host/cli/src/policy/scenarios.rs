@@ -1,12 +1,15 @@
 //! Finds the scenarios of a policy, for `policy test` and `policy deploy`.
 
-use super::files::{Kind, Source, read_scenario};
+use super::files::{Kind, Source, read_scenario, read_text};
 use crate::output::format::sanitize;
 use anyhow::{Context, Result, ensure};
 use headwater_env::Env;
 use headwater_policy::scenario::Suite;
+use serde_json::Value;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf, absolute};
+
+const DIRECTORY: &str = "scenarios";
 
 pub struct Scenario {
     pub file: String,
@@ -18,10 +21,44 @@ pub struct Scenario {
 /// Where a policy's scenarios are, if it can have any.
 pub fn default_directory(source: &Source) -> Option<PathBuf> {
     match source.kind {
-        Kind::Project => Some(source.path.join("scenarios")),
+        Kind::Project => Some(source.path.join(DIRECTORY)),
         Kind::Shipped => None,
-        _ => Some(source.path.with_file_name("scenarios")),
+        _ => Some(source.path.with_file_name(DIRECTORY)),
     }
+}
+
+/// If `path` names scenarios rather than a policy, returns the policy that they are for: the one whose default
+/// directory has them, or else the current directory.
+pub fn policy_of(env: &Env, path: &Path) -> Option<PathBuf> {
+    let is_policy = |directory: &Path| Source::read(env, directory, None).is_ok();
+    let names_scenarios = match env.disk.list(path) {
+        Ok(entries) => !is_policy(path) && entries.iter().any(|entry| has_cases(env, entry)),
+        Err(_) => has_cases(env, path),
+    };
+    if !names_scenarios {
+        return None;
+    }
+
+    let path = absolute(path).ok()?;
+    match path.ancestors().skip(1).find(|directory| is_policy(directory)) {
+        Some(project) if path.starts_with(project.join(DIRECTORY)) => Some(project.to_owned()),
+        _ => Some(PathBuf::from(".")),
+    }
+}
+
+/// Tells a scenario from a file of rules, which has `place` and `route` too. It need not be valid.
+fn has_cases(env: &Env, file: &Path) -> bool {
+    if !is_scenario(file) {
+        return false;
+    }
+    let Ok(text) = read_text(env, file) else { return false };
+    let document: Option<Value> = toml::from_str(&text).ok().or_else(|| serde_json::from_str(&text).ok());
+    let Some(document) = document else {
+        // After a syntax error, only its location is left to go by.
+        return absolute(file).is_ok_and(|file| file.parent().is_some_and(|it| it.ends_with(DIRECTORY)));
+    };
+    let mut entries = ["place", "route"].into_iter().filter_map(|key| document[key].as_array()).flatten();
+    document.get("nodes").is_some() || entries.any(|entry| entry.get("expect").is_some())
 }
 
 /// Reads the given files and directories, or else the default directory. Only that one may be empty or missing.

@@ -7,7 +7,7 @@ use super::scenarios::{self, Scenario};
 use super::test_args::TestArgs;
 use crate::output::format::sanitize;
 use crate::output::{out, print_json};
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use headwater_env::Env;
 use headwater_metadata::decision::Config;
 use headwater_node_api::Exit;
@@ -15,6 +15,7 @@ use headwater_node_api::outages::Survive;
 use headwater_policy::Trial;
 use headwater_policy::rules::{UnreachedRule, unreached_rules};
 use serde_json::json;
+use std::path::PathBuf;
 
 /// What is reported about a file of rules. None of it fails the test.
 #[derive(Default)]
@@ -25,8 +26,8 @@ struct RulesReview {
 
 /// Runs the scenarios. The exit code is 1 if any case fails.
 pub fn run(args: &TestArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
-    let source = Source::read(env, &args.path, args.config.as_deref())?;
-    let mut scenarios = find_scenarios(env, &source, args)?;
+    let (source, scenario_paths) = read_source(env, args)?;
+    let mut scenarios = find_scenarios(env, &source, &scenario_paths)?;
     let component = super::build::component_of(&source, env)?;
     let policy = load(&source, &component, "")?;
     let name = &policy.description().name;
@@ -64,9 +65,27 @@ pub fn run(args: &TestArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
     Ok(if results.passed() { Exit::Done } else { Exit::Error })
 }
 
+/// Returns the policy and the paths of its scenarios. The first path is one of those if the policy is omitted.
+fn read_source(env: &Env, args: &TestArgs) -> anyhow::Result<(Source, Vec<PathBuf>)> {
+    let config = args.config.as_deref();
+    let Some(policy) = scenarios::policy_of(env, &args.path) else {
+        return Ok((Source::read(env, &args.path, config)?, args.scenarios.clone()));
+    };
+
+    let source = Source::read(env, &policy, config).with_context(|| {
+        format!(
+            "cannot run {0} without naming its policy, as in `headwater policy test PATH {0}`",
+            args.path.display()
+        )
+    })?;
+    let mut paths = vec![args.path.clone()];
+    paths.extend_from_slice(&args.scenarios);
+    Ok((source, paths))
+}
+
 /// Fails if there are none.
-fn find_scenarios(env: &Env, source: &Source, args: &TestArgs) -> anyhow::Result<Vec<Scenario>> {
-    let found = scenarios::find(env, source, &args.scenarios)?;
+fn find_scenarios(env: &Env, source: &Source, paths: &[PathBuf]) -> anyhow::Result<Vec<Scenario>> {
+    let found = scenarios::find(env, source, paths)?;
     if !found.is_empty() {
         return Ok(found);
     }

@@ -21,7 +21,7 @@ pub struct TestArgs {
 #[derive(Args)]
 struct TestFlags {
     /// A project directory, a component, `builtin`, `builtin:NAME`, or a .toml file of rules. Defaults to the current
-    /// directory.
+    /// directory, or to the project whose `scenarios/` has the first SCENARIO.
     path: Option<PathBuf>,
     /// Scenario files, TOML or JSON, or directories of them. Defaults to `scenarios/` in the project or next to PATH.
     #[arg(value_name = "SCENARIO")]
