@@ -3,7 +3,7 @@
 // This edits the text, because the oldest supported browsers have neither `JSON.rawJSON` nor a reviver's source text.
 
 /** The keys that have the type `NodeId` in types.ts. None matches within a string, where quotes are escaped. */
-const KEY = `"(?:id|node|nodes|missing_nodes|leader|voters|owner|owners|last_owner|from|to|source|target)":`
+const KEY = `"(?:id|node|nodes|missing_nodes|leader|voters|owner|owners|last_owner|from|to|source|target|drain)":`
 const RECEIVED = new RegExp(String.raw`${KEY}\s*(?:\d+|\[[\d,\s]*\])`, "g")
 const SENT = new RegExp(String.raw`(${KEY})"(\d+)"`, "g")
 

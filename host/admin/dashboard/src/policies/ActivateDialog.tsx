@@ -1,6 +1,7 @@
-import { useEffect, useState } from "preact/hooks"
-import { change, request, toApiError } from "../api/client"
-import type { FailureMode, PolicyList, Preview, Rehearsal } from "../api/types"
+import { useState } from "preact/hooks"
+import { change } from "../api/client"
+import { useRehearsal } from "../api/rehearsal"
+import type { FailureMode, PolicyList, Preview } from "../api/types"
 import { count, plural } from "../lib/format"
 import { Blocked } from "../placement/Rebalance"
 import { Confirm } from "../ui/dialog"
@@ -26,7 +27,7 @@ export function ActivateDialog({ list, entry, config, preview }: Props) {
   const [limit, setLimit] = useState(String(limited?.rollback_after ?? ""))
   const canFail = digest !== NATIVE
   const [probation, setProbation] = useState("")
-  const { rehearsal, error } = useRehearsal(digest, config, onFailure)
+  const { rehearsal, error } = useRehearsal(digest, { config, on_failure: onFailure })
   const isForced = canFail && (rehearsal?.passed === false || error !== undefined)
   const confirm = async () => {
     const rollback_after = onFailure === "fallback" && limit ? Number(limit) : 0
@@ -96,21 +97,4 @@ export function ActivateDialog({ list, entry, config, preview }: Props) {
       )}
     </Confirm>
   )
-}
-
-/** Rehearses again for each failure mode, because the verdict depends on it. */
-function useRehearsal(digest: string, config: string, on_failure: FailureMode) {
-  const [result, setResult] = useState<{ rehearsal?: Rehearsal; error?: Error }>({})
-  useEffect(() => {
-    const controller = new AbortController()
-    setResult({})
-    request<Rehearsal>("POST", `policies/${digest}/rehearse`, { config, on_failure }, controller.signal).then(
-      (rehearsal) => setResult({ rehearsal }),
-      (error: unknown) => {
-        if (!controller.signal.aborted) setResult({ error: toApiError(error) })
-      },
-    )
-    return () => controller.abort()
-  }, [digest, config, on_failure])
-  return result
 }

@@ -39,11 +39,7 @@ export function OutageWarnings({ outages }: { outages: Outage[] }) {
       {harmful.map((outage) => (
         <Notice tone="warning">
           <Text>{harm(outage)}</Text>
-          {onePerReason(outage).map(({ input, reason }) => (
-            <span class="detail">
-              <Text>{`${input}: ${reason}`}</Text>
-            </span>
-          ))}
+          <Reasons outage={outage} />
         </Notice>
       ))}
     </>
@@ -57,11 +53,20 @@ function harm({ lost, streams, stranded, fallbacks }: Outage): string {
     : `After the loss of ${lost}, the policy would fail on ${count(fallbacks)} of ${total}.`
 }
 
-function onePerReason({ examples }: Outage) {
+/** One stranded stream for each of the first reasons. */
+export function Reasons({ outage: { examples } }: { outage: Outage }) {
   const distinct = examples.filter(
     ({ reason }, index) => examples.findIndex((other) => other.reason === reason) === index,
   )
-  return distinct.slice(0, MAX_REASONS)
+  return (
+    <>
+      {distinct.slice(0, MAX_REASONS).map(({ input, reason }) => (
+        <span class="detail">
+          <Text>{`${input}: ${reason}`}</Text>
+        </span>
+      ))}
+    </>
+  )
 }
 
 export function ProbationWarning({ outages }: { outages: Outage[] }) {
