@@ -72,7 +72,8 @@ fn read_source(env: &Env, args: &TestArgs) -> anyhow::Result<(Source, Vec<PathBu
         return Ok((Source::read(env, &args.path, config)?, args.scenarios.clone()));
     };
 
-    let source = Source::read(env, &policy, config).with_context(|| {
+    // Without the configuration, whose errors have another remedy.
+    Source::read(env, &policy, None).with_context(|| {
         format!(
             "cannot run {0} without naming its policy, as in `headwater policy test PATH {0}`",
             args.path.display()
@@ -80,7 +81,7 @@ fn read_source(env: &Env, args: &TestArgs) -> anyhow::Result<(Source, Vec<PathBu
     })?;
     let mut paths = vec![args.path.clone()];
     paths.extend_from_slice(&args.scenarios);
-    Ok((source, paths))
+    Ok((Source::read(env, &policy, config)?, paths))
 }
 
 /// Fails if there are none.
