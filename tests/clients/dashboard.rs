@@ -119,6 +119,11 @@ fn draining_by_keyboard_needs_confirmation() {
 }
 
 #[test]
+fn the_drain_dialog_shows_the_plan_of_a_dry_run() {
+    run_script("drain", 2);
+}
+
+#[test]
 fn busy_streams_are_ranked_and_charts_start_with_the_past() {
     run_script("traffic", 1);
 }

@@ -54,6 +54,7 @@ await inBrowser(async (page) => {
   step("drain")
   await open(page, "Overview")
   await button(page, `Drain node ${other}`).click()
+  await sees(page.getByRole("dialog"), `A drain of node ${other} would leave 0 of`)
   await confirm(page, "Drain")
   await eventually(async () => assert.equal(await ownerOf("/a"), owner))
   await showsBoth(page.locator("main"))

@@ -29,7 +29,8 @@ await inBrowser(async (page) => {
     await page.keyboard.press("Enter")
   }
   const changes = []
-  page.on("request", (request) => request.method() !== "GET" && changes.push(request.url()))
+  const isChange = (request) => request.method() !== "GET" && !request.url().endsWith("/rehearse")
+  page.on("request", (request) => isChange(request) && changes.push(request.url()))
   await place(numbered("/s/", 6))
   await page.goto(adminUrl)
 

@@ -1,14 +1,14 @@
-import { change } from "../api/client"
 import type { Resource } from "../api/poll"
 import type { Node } from "../api/types"
 import { bytes, compact, count, plural, time } from "../lib/format"
 import { useSession } from "../shell/session"
 import { Action } from "../ui/action"
 import { Card } from "../ui/Card"
-import { ask, Confirm } from "../ui/dialog"
+import { ask } from "../ui/dialog"
 import { Badge } from "../ui/status"
 import { Table } from "../ui/Table"
 import { Message, Text } from "../ui/Text"
+import { DrainDialog } from "./DrainDialog"
 import { nodeStatus } from "./nodeStatus"
 
 export function Nodes({ nodes }: { nodes: Resource<Node[]> }) {
@@ -94,24 +94,5 @@ function Row({ node, isLast }: Props) {
         )}
       </td>
     </tr>
-  )
-}
-
-function DrainDialog({ node: { id, draining, assigned }, isLast }: Props) {
-  const verb = draining ? "Undrain" : "Drain"
-  const confirm = async () => {
-    await change("POST", `nodes/${id}`, { draining: !draining })
-    return draining ? `Node ${id} accepts streams again.` : `Draining node ${id}.`
-  }
-  return (
-    <Confirm title={`${verb} node ${id}?`} verb={verb} danger={!draining} onConfirm={confirm}>
-      <p>
-        {draining
-          ? "It accepts streams again and its pending transfers are cancelled. Streams that have left return only in a rebalance."
-          : isLast
-            ? "No other node accepts streams. Its streams cannot move, and new streams will get 503 until you undrain a node."
-            : `Its ${plural(assigned, "stream")} will move to other nodes, and it gets no new ones until you undrain it.`}
-      </p>
-    </Confirm>
   )
 }
