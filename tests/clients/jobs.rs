@@ -4,8 +4,11 @@ mod following;
 mod guide;
 mod lines;
 mod outages;
+mod proxied;
+mod proxy;
 mod running;
 mod stopping;
+mod wrappers;
 
 use anyhow::{Context, Result, ensure};
 use headwater_harness::wait::WAIT_TIMEOUT;

@@ -96,6 +96,49 @@ fn the_command_does_not_run_without_its_own_log() {
 }
 
 #[test]
+fn a_script_needs_no_interpreter_line() {
+    run(async {
+        let cluster = one_node().await?;
+        // `install` writes the script, because a file that this process has open for writing cannot be executed.
+        fs::write(cluster.dir().join("source"), r#"printf '[%s]' "$@"; exit 7"#)?;
+        Process::shell(&cluster, "install source build.sh")?.exits(0).await?;
+        for (name, program) in [("/relative", "./build.sh"), ("/searched", "build.sh")] {
+            let script = format!(r#"PATH="$PWD:$PATH" "$HW" run {name} -- {program} 'a b' '$c'"#);
+            Process::shell(&cluster, &script)?.exits(7).await?;
+            expect_log(&cluster, name, "[a b][$c]", "failed").await?;
+        }
+        headwater(&cluster, "run /not-executable -- ./source", 126).await?;
+        Ok(())
+    });
+}
+
+#[test]
+fn the_command_inherits_the_same_as_under_env() {
+    run(async {
+        let cluster = one_node().await?;
+        let probes = [
+            "grep -E '^(SigBlk|THP_enabled|Umask|NoNewPrivs)' /proc/self/status",
+            // Signals 1 to 32. The next belongs to glibc, which takes it over in any program with threads.
+            "sed -nE 's/^SigIgn:.*(.{8})$/\\1/p' /proc/self/status",
+            "cat /proc/self/limits",
+            "ls /proc/self/fd",
+            "sh -c 'env | grep -v ^_= | sort'",
+        ];
+        for (number, probe) in probes.iter().enumerate() {
+            let mut outputs = Vec::new();
+            for starter in ["env".to_owned(), format!(r#""$HW" run /{number} --"#)] {
+                let script = format!("ulimit -Sn 200; trap '' USR2; {starter} {probe} 7</dev/null");
+                let mut process = Process::shell(&cluster, &script)?;
+                process.exits(0).await?;
+                outputs.push(process.stdout());
+            }
+            assert_eq!(outputs[0], outputs[1], "{probe}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn the_command_does_not_inherit_the_token() {
     run(async {
         let cluster = one_node().await?;

@@ -22,7 +22,8 @@ pub struct RunArgs {
     /// How long to wait for a server that stores nothing, once the buffer is full or the command has ended.
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_timeout)]
     pub outage_timeout: Duration,
-    /// How long the processes of a cancelled or stopped command may take to exit, before they get SIGKILL.
+    /// How long the processes of a cancelled or stopped command may take to exit, before they get SIGKILL. The
+    /// command has the first half of this time to stop its descendants by itself.
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse_timeout)]
     pub kill_after: Duration,
     /// Another node of the cluster, to use if that of --url fails. Can be repeated.

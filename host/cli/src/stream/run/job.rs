@@ -3,12 +3,14 @@
 //! The command stays in the process group of `run`, so that terminal input, password prompts and Ctrl-Z work as
 //! without `run`. That group can include the calling script, so signals are sent to single processes.
 
-use super::processes;
+use super::delivery::{Delivery, send_signal};
+use super::processes::{self, Process};
 use super::sentinel::Sentinel;
+use super::spawn::spawn;
 use crate::stream::signals::{DELIVERY_TIME, STOP_SIGNALS, Stop, exit_status};
 use headwater_client::CloseReason;
 use headwater_env::Env;
-use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getpgid, getpgrp, kill_process};
+use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getpid};
 use std::io;
 use std::process::Command;
 use std::time::Duration;
@@ -28,6 +30,12 @@ pub struct Job {
     sentinel: Sentinel,
     /// The children that this process had before, such as the `tee` of `> >(tee FILE)`.
     unrelated: Vec<Pid>,
+    /// The processes that were last seen during a stop.
+    known: Vec<Pid>,
+    kill_after: Duration,
+    /// The signals that some processes have yet to get.
+    deliveries: Vec<Delivery>,
+    has_sent_term: bool,
 }
 
 /// How a job ended.
@@ -47,13 +55,23 @@ impl Outcome {
 }
 
 impl Job {
-    /// Consumes `command`, whose end of the pipe must be closed for the output to end.
-    pub fn start(env: &Env, mut command: Command) -> io::Result<Job> {
+    pub fn start(env: &Env, command: Command, kill_after: Duration) -> io::Result<Job> {
         let exits = unix::signal(SignalKind::child())?;
-        let unrelated = processes::descendants(&[]);
+        let unrelated = processes::ids(&processes::descendants(&[], &[]));
         processes::adopt_orphans();
-        let command = Pid::from_child(&command.spawn()?);
-        Ok(Job { env: env.clone(), command, status: None, exits, sentinel: Sentinel::start(), unrelated })
+        let command = Pid::from_child(&spawn(command)?);
+        Ok(Job {
+            env: env.clone(),
+            command,
+            status: None,
+            exits,
+            sentinel: Sentinel::start(),
+            unrelated,
+            known: Vec::new(),
+            kill_after,
+            deliveries: Vec::new(),
+            has_sent_term: false,
+        })
     }
 
     /// Passes signals on until the command exits. If it was stopped or cancelled, also ends its descendants.
@@ -62,9 +80,13 @@ impl Job {
         stop: &Stop,
         mut received: mpsc::Receiver<Signal>,
         cancellation: &CancellationToken,
-        kill_after: Duration,
     ) -> Outcome {
+        let env = self.env.clone();
         while self.status.is_none() {
+            if self.deliveries.is_empty() {
+                // Ids that are not watched may pass to other processes.
+                self.known.clear();
+            }
             tokio::select! {
                 biased;
                 () = stop.repeated() => {
@@ -73,20 +95,31 @@ impl Job {
                 }
                 () = cancellation.cancelled() => {
                     note!("headwater: the log was closed, stopping the command");
-                    send_signal(&self.processes(), Signal::TERM);
+                    if !self.has_sent_term {
+                        self.begin_delivery(Signal::TERM, false);
+                    }
                     break;
                 }
                 Some(signal) = received.recv() => self.forward(signal).await,
                 _ = self.exits.recv() => self.reap(),
+                () = env.clock.sleep(POLL_INTERVAL), if !self.deliveries.is_empty() => {
+                    self.deliver();
+                }
             }
         }
 
         let was_asked_to_stop = cancellation.is_cancelled() || stop.signal().await.is_some();
         if was_asked_to_stop {
-            let env = self.env.clone();
+            // A signal to the process group can end the command before it arrives here.
+            if self.deliveries.is_empty()
+                && let Ok(signal) = received.try_recv()
+            {
+                self.forward(signal).await;
+            }
+            let grace = env.timeout(self.kill_after, stop.repeated());
             tokio::select! {
                 () = self.wait_for_all(None) => {}
-                _ = env.timeout(kill_after, stop.repeated()) => {}
+                _ = grace => {}
             }
             env.timeout(KILL_TIMEOUT, self.wait_for_all(Some(Signal::KILL))).await;
         }
@@ -107,29 +140,45 @@ impl Job {
         Outcome { status: status.exit_status().unwrap_or(1) as u8, is_stopped: was_asked_to_stop }
     }
 
-    /// Sends a signal to the processes that have not received it. Many programs skip their cleanup at a second one.
+    /// Passes on a signal that this process has received.
     async fn forward(&mut self, signal: Signal) {
         self.env.clock.sleep(DELIVERY_TIME).await;
         let has_reached_group = self.sentinel.finish(&self.env).await;
         self.sentinel = Sentinel::start();
-        let is_user_defined = signal == Signal::USR1 || signal == Signal::USR2;
-        let mut targets = if is_user_defined { vec![self.command] } else { self.processes() };
-        if has_reached_group {
-            targets.retain(|&pid| getpgid(Some(pid)) != Ok(getpgrp()));
+        if signal != Signal::USR1 && signal != Signal::USR2 {
+            self.begin_delivery(signal, has_reached_group);
+        } else if self.status.is_none() {
+            send_signal(self.command, signal, has_reached_group);
         }
-        send_signal(&targets, signal);
+    }
+
+    fn begin_delivery(&mut self, signal: Signal, has_reached_group: bool) {
+        // After any other signal, `run` ends with the command and could not serve the rest.
+        let head_start = if STOP_SIGNALS.contains(&signal) { self.kill_after / 2 } else { Duration::ZERO };
+        let deadline = self.env.clock.monotonic() + head_start;
+        self.deliveries.push(Delivery::new(signal, has_reached_group, deadline));
+        self.has_sent_term |= signal == Signal::TERM;
+        self.deliver();
+    }
+
+    /// Signals the processes whose turn has come. Returns whether any process is left.
+    fn deliver(&mut self) -> bool {
+        let processes = self.processes();
+        let command = self.status.is_none().then_some(self.command);
+        let now = self.env.clock.monotonic();
+        self.deliveries.retain_mut(|delivery| !delivery.advance(&processes, command, now));
+        !processes.is_empty()
     }
 
     /// Waits until no process is left. Repeats `signal`, because a process can fork before it gets one.
     async fn wait_for_all(&mut self, signal: Option<Signal>) {
         loop {
             self.reap();
-            let processes = self.processes();
-            if processes.is_empty() {
-                return;
-            }
             if let Some(signal) = signal {
-                send_signal(&processes, signal);
+                self.deliveries = vec![Delivery::new(signal, false, Duration::ZERO)];
+            }
+            if !self.deliver() {
+                return;
             }
             self.env.clock.sleep(POLL_INTERVAL).await;
         }
@@ -144,21 +193,15 @@ impl Job {
         }
     }
 
-    fn processes(&self) -> Vec<Pid> {
+    fn processes(&mut self) -> Vec<Process> {
         let mut excluded = self.unrelated.clone();
         excluded.extend(self.sentinel.pid());
-        let mut found = processes::descendants(&excluded);
+        let mut found = processes::descendants(&excluded, &self.known);
+        self.known = processes::ids(&found);
         // The system may hide processes.
-        if self.status.is_none() && !found.contains(&self.command) {
-            found.push(self.command);
+        if self.status.is_none() && !self.known.contains(&self.command) {
+            found.push(Process { id: self.command, parent: getpid() });
         }
         found
-    }
-}
-
-fn send_signal(processes: &[Pid], signal: Signal) {
-    for &pid in processes {
-        // The process may have exited meanwhile.
-        let _ = kill_process(pid, signal);
     }
 }

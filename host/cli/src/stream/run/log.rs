@@ -1,20 +1,19 @@
 //! The stream of a job: creates it, keeps it open, buffers output during an outage, and closes it.
 
 use super::RunArgs;
+use super::create::create_stream;
 use crate::output::format::sanitize;
-use crate::paths;
 use crate::stream::connect::retry_outages;
 use crate::stream::lifecycle::describe_closure;
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::FutureExt;
-use headwater_client::{CloseReason, CreateOptions, Error, ErrorKind, Expiry, Producer, Stream};
+use headwater_client::{CloseReason, Error, ErrorKind, Producer, Stream};
 use headwater_env::Env;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-const CONTENT_TYPE: &str = "text/plain; charset=utf-8";
 const BUFFER_BYTES: usize = 8 << 20;
 /// Renewals also detect a close from elsewhere, so they are more frequent than the timer requires.
 const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,16 +39,7 @@ struct Shared {
 impl Log {
     /// Creates the stream, which must not exist yet.
     pub async fn create(env: &Env, stream: Stream, args: &RunArgs) -> Result<Log> {
-        let expiry = args.ttl.map(Expiry::Ttl).unwrap_or_default();
-        let options = CreateOptions::default().expiry(expiry).close_after(args.close_after);
-        let is_new = match stream.create_with_options(CONTENT_TYPE, options).await {
-            Err(error) if matches!(error.kind(), ErrorKind::Conflict | ErrorKind::Closed) => false,
-            result => result.context("cannot create the log")?,
-        };
-        if !is_new {
-            let url = stream.url();
-            bail!("cannot create the log: {} already exists; choose another name", paths::display(&url));
-        }
+        create_stream(env, &stream, args).await.context("cannot create the log")?;
         // A renewal needs what an append needs: an owner, and the token's permission.
         stream.renew().await.context("cannot write to the log")?;
 

@@ -4,11 +4,14 @@
 //! ends the job or changes the exit status.
 
 mod args;
+mod create;
+mod delivery;
 mod job;
 mod log;
 mod output;
 mod processes;
 mod sentinel;
+mod spawn;
 
 pub use args::RunArgs;
 
@@ -42,7 +45,7 @@ pub async fn run(args: RunArgs, env: &Env) -> Result<ExitCode> {
     let mut log = Log::create(env, open_stream(env, &args, token)?, &args).await?;
     let (stop, received) = Stop::listen(env, &handled_signals())?;
 
-    let job = match Job::start(env, command) {
+    let job = match Job::start(env, command, args.kill_after) {
         Ok(job) => job,
         Err(error) => {
             let program = args.command[0].to_string_lossy();
@@ -56,7 +59,7 @@ pub async fn run(args: RunArgs, env: &Env) -> Result<ExitCode> {
     };
     let cancellation = log.cancellation();
     let output = Output::start(env, pipe, log);
-    let outcome = job.wait(&stop, received, &cancellation, args.kill_after).await;
+    let outcome = job.wait(&stop, received, &cancellation).await;
     let closing = async { output.finish(outcome.is_stopped).await?.close(outcome.close_reason()).await };
     wait_for_log(env, &stop, closing).await;
     let was_interrupted = outcome.status == signals::exit_status(Signal::INT.as_raw());

@@ -10,28 +10,37 @@ pub fn adopt_orphans() {
 }
 
 /// The descendants that can be signalled, parents first. Leaves out `excluded` and their descendants.
-pub fn descendants(excluded: &[Pid]) -> Vec<Pid> {
-    let mut children: HashMap<Pid, Vec<Pid>> = HashMap::new();
+///
+/// Those of `known` that have become orphans count as children, also where they cannot be adopted.
+pub fn descendants(excluded: &[Pid], known: &[Pid]) -> Vec<Process> {
+    let mut children: HashMap<Pid, Vec<Process>> = HashMap::new();
     let processes = if cfg!(target_os = "linux") { list_from_proc() } else { list_from_ps() };
-    for process in processes {
+    for mut process in processes {
+        if process.parent.is_init() && known.contains(&process.id) {
+            process.parent = getpid();
+        }
         if !excluded.contains(&process.id) {
-            children.entry(process.parent).or_default().push(process.id);
+            children.entry(process.parent).or_default().push(process);
         }
     }
     let mut found = Vec::new();
     let mut pending = children.remove(&getpid()).unwrap_or_default();
-    while let Some(pid) = pending.pop() {
-        pending.extend(children.remove(&pid).unwrap_or_default());
-        if test_kill_process(pid).is_ok() {
-            found.push(pid);
+    while let Some(process) = pending.pop() {
+        pending.extend(children.remove(&process.id).unwrap_or_default());
+        if test_kill_process(process.id).is_ok() {
+            found.push(process);
         }
     }
     found
 }
 
-struct Process {
-    id: Pid,
-    parent: Pid,
+pub fn ids(processes: &[Process]) -> Vec<Pid> {
+    processes.iter().map(|process| process.id).collect()
+}
+
+pub struct Process {
+    pub id: Pid,
+    pub parent: Pid,
 }
 
 #[allow(clippy::disallowed_methods, reason = "/proc is not on the disk")]

@@ -1,0 +1,103 @@
+//! The commands behind a proxy that loses a response, or has no route to the node for a while.
+
+use super::proxy::{Loss, Proxy};
+use super::{Process, expect_log, headwater, one_node};
+use headwater_harness::run;
+use std::ops::Range;
+
+const LOSSES: [Loss; 3] = [Loss::Disconnect, Loss::BadGateway, Loss::Silence];
+
+#[test]
+fn a_job_runs_once_if_the_response_to_its_create_is_lost() {
+    run(async {
+        let cluster = one_node().await?;
+        let proxy = Proxy::start(&cluster.node(1).base()).await?;
+        for loss in LOSSES {
+            proxy.lose_next_create(loss);
+            let name = format!("/{loss:?}");
+            let arguments = format!("run {name} --url {} --close-after 12 -- echo ran", proxy.url);
+            assert_eq!(headwater(&cluster, &arguments, 0).await?.stdout(), "ran\n");
+            proxy.has_affected(&format!("PUT {name} "), 1).await?;
+            expect_log(&cluster, &name, "ran\n", "completed").await?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_lost_response_does_not_give_away_the_log_of_a_silent_job() {
+    run(async {
+        let cluster = one_node().await?;
+        let proxy = Proxy::start(&cluster.node(1).base()).await?;
+        let run_on_log = format!("run /log --url {} --close-after 12", proxy.url);
+        proxy.lose_next_create(Loss::Disconnect);
+        let mut owner = Process::start(&cluster, &format!("{run_on_log} -- cat"))?;
+        expect_log(&cluster, "/log", "", "open").await?;
+
+        for loss in LOSSES {
+            proxy.lose_next_create(loss);
+            let second = headwater(&cluster, &format!("{run_on_log} -- echo ran"), 1).await?;
+            second.prints("already exists; choose another name").await?;
+            assert_eq!(second.stdout(), "");
+        }
+        proxy.has_affected("PUT /log ", 1 + LOSSES.len()).await?;
+
+        owner.write("own\n").await?;
+        drop(owner.child.stdin.take());
+        owner.exits(0).await?;
+        expect_log(&cluster, "/log", "own\n", "completed").await
+    });
+}
+
+#[test]
+fn the_404_of_a_proxy_loses_no_line() {
+    run(async {
+        let cluster = one_node().await?;
+        let proxy = Proxy::start(&cluster.node(1).base()).await?;
+        for name in ["/lines", "/tail"] {
+            headwater(&cluster, &format!("create {name} --content-type text/plain"), 0).await?;
+        }
+        let start = |arguments: &str| {
+            Process::shell(
+                &cluster,
+                &format!(r#"export HEADWATER_URL={}; exec "$HW" {arguments}"#, proxy.url),
+            )
+        };
+        let mut reader = start("tail /tail --offset -1 --exit-status")?;
+        // The last writer bypasses the proxy, and so ends the wait of the reader.
+        let mut writers = [
+            ("/run", start("run /run -- cat")?),
+            ("/lines", start("append /lines --lines --close")?),
+            ("/tail", Process::start(&cluster, "append /tail --lines --close")?),
+        ];
+
+        for (name, writer) in &mut writers {
+            writer.write(&lines(0..3)).await?;
+            expect_log(&cluster, name, lines(0..3), "open").await?;
+        }
+        reader.prints(&lines(0..3)).await?;
+
+        proxy.set_route(false);
+        for (_, writer) in &mut writers {
+            writer.write(&lines(3..20)).await?;
+        }
+        for request in ["POST /run ", "POST /run/__ds/renew ", "POST /lines ", "GET /tail?"] {
+            proxy.has_affected(request, 3).await?;
+        }
+        proxy.set_route(true);
+
+        for (name, writer) in &mut writers {
+            writer.write(&lines(20..30)).await?;
+            drop(writer.child.stdin.take());
+            writer.exits(0).await?;
+            expect_log(&cluster, name, lines(0..30), "completed").await?;
+        }
+        reader.exits(0).await?;
+        assert_eq!(reader.stdout(), lines(0..30));
+        Ok(())
+    });
+}
+
+fn lines(numbers: Range<u32>) -> String {
+    numbers.map(|number| format!("line {number}\n")).collect()
+}
