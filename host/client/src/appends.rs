@@ -126,7 +126,7 @@ impl<'a> Entry<'a> {
         // A single request can renew the token, and may be routed to another cluster by a proxy.
         let may_succeed_alone = |result: &Result<Response>| {
             is_retryable(&self.request, result)
-                || result.as_ref().is_ok_and(|response| matches!(response.status.as_u16(), 401 | 404))
+                || result.as_ref().is_ok_and(|response| matches!(response.status.as_u16(), 401 | 403 | 404))
         };
         let response = match response {
             Some(result) if !may_succeed_alone(&result) => result?,
@@ -199,7 +199,12 @@ impl<'a> Group<'a> {
         match session.send(&request).await {
             Ok(response) => Ok(self.split(&response, &path)),
             // Only a refusal shows that nothing was stored.
-            Err(error) if matches!(error.status(), Some(300..=407 | 409..=428 | 501)) => Ok(Vec::new()),
+            Err(error) if matches!(error.status(), Some(300..=407 | 409..=428 | 501)) => {
+                if !matches!(error.status(), Some(401 | 404)) {
+                    session.report_fallback(error);
+                }
+                Ok(Vec::new())
+            }
             Err(error) => Err(error),
         }
     }
@@ -240,7 +245,7 @@ impl ResultLine {
             body = problem.to_string().into();
         }
         let status = StatusCode::from_u16(self.status).ok()?;
-        Some(Response { status, url, headers, body, deferred: None, repeated: false })
+        Some(Response { status, url, headers, body, deferred: None, repeated: false, is_unrouted: false })
     }
 }
 
@@ -283,6 +288,17 @@ mod tests {
         let (results, paths) = send(&["/a", "/b", "/a"], &["404 Not Found", STORED, STORED, STORED]).await;
         assert!(results.iter().all(Result::is_ok));
         assert_eq!(paths, ["/__ds/appends", "/a", "/b", "/a"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_proxys_404_to_a_batch_is_not_retried() {
+        let results = r#"{"index":0,"status":204,"headers":{"stream-next-offset":"1"}}
+            {"index":1,"status":204,"headers":{"stream-next-offset":"1"}}"#;
+        let first = format!("200 OK\r\naccess-control-expose-headers: headwater-owner\r\n\r\n{results}");
+        let script = [first.as_str(), "404 Not Found", STORED, STORED];
+        let (results, paths) = send(&["/a", "/b", "/a", "/b"], &script).await;
+        assert!(results.iter().all(Result::is_ok));
+        assert_eq!(paths, ["/__ds/appends", "/__ds/appends", "/a", "/b"]);
     }
 
     #[tokio::test(start_paused = true)]

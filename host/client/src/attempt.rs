@@ -103,7 +103,7 @@ impl Attempt<'_> {
     }
 
     async fn exchange(&self, source: &Request<'_>, url: &str, timeout: Duration) -> Result<Response> {
-        let Session { env, transport, .. } = self.session;
+        let Session { env, transport, identities, .. } = self.session;
         let mut request = http::Request::new(source.body.clone());
         *request.method_mut() = source.method.clone();
         *request.uri_mut() =
@@ -128,13 +128,14 @@ impl Attempt<'_> {
         };
         let response = response?;
 
-        if source.defers_body
-            && response.status().is_success()
-            && response.headers().contains_key(NEXT_OFFSET)
-        {
-            return Ok(Response::defer(url, response));
-        }
-        Response::read(env, url, response).await
+        let has_data = response.status().is_success() && response.headers().contains_key(NEXT_OFFSET);
+        let mut response = if source.defers_body && has_data {
+            Response::defer(url, response)
+        } else {
+            Response::read(env, url, response).await?
+        };
+        response.is_unrouted = identities.observe(&response);
+        Ok(response)
     }
 
     fn timeout(&self) -> Duration {

@@ -2,6 +2,7 @@
 
 use crate::address::{node_url, stream_path};
 use crate::connector::Connector;
+use crate::intermediary::Identities;
 use crate::owners::Owners;
 use crate::proxy::Proxies;
 use crate::roots::Roots;
@@ -12,6 +13,7 @@ use crate::{Batch, Error, ListOptions, Page, Result, Stream, UsagePage, list, us
 use headwater_env::Env;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 /// A client for one cluster. Clones share their connections, token and known owners.
@@ -179,6 +181,8 @@ impl Builder {
     }
 
     /// Reports each new reason for retrying a request, with the time that is left. The function must not block.
+    ///
+    /// It is also told once if a [`Batch`] is refused, unless the server only lacks the route.
     pub fn on_retry(self, observer: impl Fn(&Error, Duration) + Send + Sync + 'static) -> Builder {
         Builder { on_retry: Some(Box::new(observer)), ..self }
     }
@@ -210,10 +214,12 @@ impl Builder {
         let session = Session {
             owners: Owners::new(self.nodes.iter().map(|url| node_url(url)).collect::<Result<_>>()?),
             transport: Transport::pooled(Connector::new(env.clone(), self.roots?).with_proxies(self.proxies)),
+            identities: Identities::default(),
             token: self.token,
             retry_timeout: self.retry_timeout,
             reconnect_timeout: self.reconnect_timeout,
             on_retry: self.on_retry,
+            has_reported_fallback: AtomicBool::new(false),
             request_id: self.request_id,
             env,
         };

@@ -36,7 +36,7 @@ pub enum ErrorKind {
     Tls,
     /// The connection broke or timed out. A write may have taken effect.
     Interrupted,
-    /// The server returned 5xx. A write may have taken effect.
+    /// The server returned 5xx, or a proxy 404 in its place. A write may have taken effect.
     Unavailable,
     /// The token is missing, invalid, expired or revoked (401).
     Unauthorized,
@@ -98,6 +98,11 @@ impl Error {
     /// Puts a remedy or a further cause behind the message.
     pub(crate) fn hint(self, hint: &str) -> Error {
         Error { message: format!("{}; {hint}", self.message), ..self }
+    }
+
+    /// Whether a proxy returned 404 in place of a node's response.
+    pub(crate) fn is_unrouted(&self) -> bool {
+        self.kind == ErrorKind::Unavailable && self.status == Some(404)
     }
 
     /// The cause.

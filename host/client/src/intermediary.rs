@@ -1,7 +1,51 @@
 //! Recognizes responses that come from a proxy, gateway or web server instead of a node.
 
-use crate::protocol::NEXT_OFFSET;
+use crate::protocol::{NEXT_OFFSET, OWNER};
+use crate::response::{ErrorBody, Response};
 use http::{HeaderMap, StatusCode, header};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+
+/// The origins that have identified themselves as Headwater.
+#[derive(Default)]
+pub struct Identities(Mutex<BTreeSet<String>>);
+
+impl Identities {
+    /// Learns from a response, and returns whether it is a proxy's 404 in place of a node's response. Some
+    /// proxies send that while the server behind them restarts.
+    pub fn observe(&self, response: &Response) -> bool {
+        let origin = origin(&response.url);
+        let mut origins = self.0.lock();
+        if origins.contains(origin) {
+            return response.status == StatusCode::NOT_FOUND && !has_mark(response) && !is_problem(response);
+        }
+        if has_mark(response) {
+            origins.insert(origin.to_owned());
+        }
+        false
+    }
+}
+
+fn origin(url: &str) -> &str {
+    url.match_indices('/').nth(2).map_or(url, |(end, _)| &url[..end])
+}
+
+/// Every response of a node has this, unless a proxy replaces the header.
+fn has_mark(response: &Response) -> bool {
+    let lists = response.headers.get_all(header::ACCESS_CONTROL_EXPOSE_HEADERS);
+    let mut names = lists.iter().filter_map(|list| list.to_str().ok()).flat_map(|list| list.split(','));
+    names.any(|name| name.trim().eq_ignore_ascii_case(OWNER.as_str()))
+}
+
+/// Whether an error has the form of a node's.
+fn is_problem(response: &Response) -> bool {
+    let content_type = response.header(&header::CONTENT_TYPE).unwrap_or_default();
+    if !content_type.starts_with("application/problem+json") {
+        return false;
+    }
+    response.body.is_empty()
+        || serde_json::from_slice(&response.body).is_ok_and(|problem: ErrorBody| problem.code.is_some())
+}
 
 /// Whether a status means that a gateway gave up on the request. Cloudflare uses 520 to 524.
 pub fn is_gateway_error(status: u16) -> bool {

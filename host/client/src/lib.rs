@@ -39,6 +39,9 @@
 //! A request is retried only where that cannot store data twice. [`Stream::append`] therefore fails if its
 //! response is lost, while a [`Producer`] keeps trying. `Retry-After` is respected. A client that has never
 //! connected fails once it has tried each node, because its URLs are then probably wrong.
+//!
+//! Once an address has responded as Headwater, a 404 that is not a node's counts as an outage of the server
+//! behind a proxy, like a 502.
 
 mod address;
 mod appends;
@@ -47,6 +50,8 @@ mod batch;
 mod client;
 mod closure;
 mod connector;
+#[cfg(test)]
+mod contract_test;
 mod download;
 mod error;
 mod history;

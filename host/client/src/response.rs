@@ -30,6 +30,8 @@ pub struct Response {
     pub deferred: Option<Incoming>,
     /// Whether an earlier attempt may have taken effect.
     pub repeated: bool,
+    /// Whether it is a proxy's 404 in place of a node's response, which says nothing about the stream.
+    pub is_unrouted: bool,
 }
 
 /// The fields of a problem document. All are optional, because an error may come from a proxy.
@@ -66,6 +68,7 @@ impl Response {
             body,
             deferred: None,
             repeated: false,
+            is_unrouted: false,
         })
     }
 
@@ -79,6 +82,7 @@ impl Response {
             body: Bytes::new(),
             deferred: Some(body),
             repeated: false,
+            is_unrouted: false,
         }
     }
 
@@ -126,6 +130,12 @@ impl Response {
     pub fn to_error(&self, has_token: bool) -> Error {
         let status = self.status.as_u16();
         let url = &self.url;
+        if self.is_unrouted {
+            let message = format!("{url}: a proxy returned 404 in place of Headwater");
+            let error = Error { status: Some(status), ..Error::new(ErrorKind::Unavailable, message) };
+            return error.hint("check that the server runs, and the proxy's routes");
+        }
+
         let problem: ErrorBody = serde_json::from_slice(&self.body).unwrap_or_default();
         let kind = match status {
             401 => ErrorKind::Unauthorized,

@@ -1,7 +1,7 @@
 //! Retries a request, and renews its token.
 
 use crate::attempt::Attempt;
-use crate::intermediary::is_gateway_error;
+use crate::intermediary::{Identities, is_gateway_error};
 use crate::owners::Owners;
 use crate::request::Request;
 use crate::response::Response;
@@ -11,6 +11,7 @@ use crate::transport::Transport;
 use crate::{Error, ErrorKind, Result};
 use headwater_env::{Backoff, BoxFuture, Env};
 use http::{HeaderValue, StatusCode};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 const FIRST_RETRY: Duration = Duration::from_millis(50);
@@ -25,10 +26,12 @@ pub struct Session {
     pub env: Env,
     pub transport: Transport,
     pub owners: Owners,
+    pub identities: Identities,
     pub token: Token,
     pub retry_timeout: Duration,
     pub reconnect_timeout: Duration,
     pub on_retry: Option<RetryObserver>,
+    pub has_reported_fallback: AtomicBool,
     /// The request ID of all requests. By default, each has its own.
     pub request_id: Option<u64>,
 }
@@ -90,14 +93,14 @@ impl Session {
                 (Err(error), Some(cause)) => (error.hint(cause), None),
                 (Err(error), None) => (error, None),
             };
-            if error.status().is_none_or(|status| status >= 500) {
+            if error.is_unrouted() || error.status().is_none_or(|status| status >= 500) {
                 self.owners.avoid(request.path, &route);
             }
             repeated |= matches!(error.kind(), ErrorKind::Interrupted | ErrorKind::Unavailable);
             nodes_tried += usize::from(route.node.is_some());
 
-            let is_cut =
-                error.kind() == ErrorKind::Interrupted || error.status().is_some_and(is_gateway_error);
+            let is_gateway = error.is_unrouted() || error.status().is_some_and(is_gateway_error);
+            let is_cut = is_gateway || error.kind() == ErrorKind::Interrupted;
             if has_waited && is_cut {
                 return Err(Error { is_cut_poll: true, ..error });
             }
@@ -115,6 +118,15 @@ impl Session {
             }
             last_reason = error.message;
             self.env.clock.sleep(delay).await;
+        }
+    }
+
+    /// Tells the observer, once, why the appends of a batch are sent alone.
+    pub fn report_fallback(&self, cause: Error) {
+        if let Some(observer) = &self.on_retry
+            && !self.has_reported_fallback.swap(true, Ordering::Relaxed)
+        {
+            observer(&cause.context("a batch was refused, so its appends go alone"), self.retry_timeout);
         }
     }
 

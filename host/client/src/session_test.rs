@@ -32,6 +32,25 @@ async fn append_is_retried_only_if_it_had_no_effect() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_proxys_404_is_an_outage_once_the_address_is_known() {
+    let node =
+        format!("{STORED}\r\ncontent-type: text/plain\r\naccess-control-expose-headers: a, headwater-owner");
+    let proxy = "404 Not Found";
+    let data = format!("{STORED}\r\n\r\nx");
+    let missing = "404 Not Found\r\ncontent-type: application/problem+json";
+    let network = Network::new();
+    network.serve("a", &[proxy, &node, proxy, &node, proxy, &data, proxy, missing]).await;
+    let stream = stream(network.client());
+
+    assert_eq!(stream.head().await.unwrap_err().kind(), ErrorKind::NotFound);
+    stream.head().await.unwrap();
+    stream.head().await.unwrap();
+    assert_eq!(stream.tail(START).await.unwrap().next().await.unwrap().unwrap().data, "x");
+    assert_eq!(stream.append("x").await.unwrap_err().kind(), ErrorKind::Unavailable);
+    assert_eq!(stream.head().await.unwrap_err().kind(), ErrorKind::NotFound);
+}
+
+#[tokio::test(start_paused = true)]
 async fn read_is_retried_when_a_node_hangs() {
     let network = Network::new();
     network.serve("a", &[HANG, "200 OK\r\nstream-next-offset: 1\r\n\r\nx"]).await;

@@ -9,7 +9,7 @@ from typing import Any, ParamSpec, TypeVar
 
 from ._client import AsyncHeadwater
 from ._greenlets import isolate
-from ._logs import quiet
+from ._logs import THREAD_NAME, quiet
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -25,7 +25,7 @@ class Background:
         self._is_closed = False
         # Reentrant, because the garbage collector may call `close` at any time.
         self._lock = threading.RLock()
-        self._thread = threading.Thread(target=self._serve, name="headwater-client", daemon=True)
+        self._thread = threading.Thread(target=self._serve, name=THREAD_NAME, daemon=True)
         self._thread.start()
 
     def submit(self, call: Coroutine[Any, Any, T]) -> Future[T]:

@@ -1,7 +1,6 @@
 """Encodes requests for many streams as one, and decodes its results. Does no I/O."""
 
 import json
-import os.path
 from collections.abc import Sequence
 
 import httpx
@@ -9,6 +8,7 @@ import httpx
 from ._connection import Request
 from ._protocol import RENEW
 
+ACTION = "send a batch"
 NDJSON = "application/x-ndjson"
 MAX_ENTRIES = 1000
 MAX_BYTES = 1 << 20
@@ -35,9 +35,18 @@ def size(request: Request) -> int:
 
 def encode(requests: Sequence[Request]) -> Request:
     """Addresses the deepest directory that has all the streams, for proxies that authorize by path."""
-    root = os.path.commonprefix([stream_of(request) for request in requests]).rpartition("/")[0] + "/"
+    root = _shared_directory([stream_of(request) for request in requests])
     body = b"".join(_line(request, root) for request in requests)
-    return Request(f"append below {root}", "POST", f"{root}__ds/appends", {"Content-Type": NDJSON}, body=body)
+    return Request(ACTION, "POST", f"{root}__ds/appends", {"Content-Type": NDJSON}, body=body)
+
+
+def _shared_directory(paths: Sequence[str]) -> str:
+    """What the first and the last path in sort order begin with, all do."""
+    directory = min(paths).rpartition("/")[0]
+    last = max(paths)
+    while not last.startswith(directory + "/"):
+        directory = directory.rpartition("/")[0]
+    return directory + "/"
 
 
 def _line(request: Request, root: str) -> bytes:

@@ -195,17 +195,25 @@ class AsyncHeadwater:
         body = json.dumps({"stream": path, "expires_in": expires_in}).encode()
         headers = {"Content-Type": protocol.JSON}
         request = Request(f"sign a URL for {path}", "POST", "/__ds/signed-urls", headers, body=body)
+        if not self._has_token:
+            # A proxy in front of an open server may pass on only the paths of streams.
+            request.accepts = self._connection.is_proxys_404
         try:
             response = await self._connection.send(request)
         except HeadwaterError as error:
             if error.code == "auth-disabled" or (error.code == "not-found" and not self._has_token):
-                return (self._public_url or self._connection.url) + path
+                return self._plain_url(path)
             raise
+        if not response.is_success:
+            return self._plain_url(path)
         try:
             query = httpx.URL(response.json()["url"]).query.decode()
         except (ValueError, TypeError, KeyError, httpx.InvalidURL) as error:
             raise bad_response(request.action, response) from error
         return f"{self._public_url or self._connection.node_of(response)}{path}?{query}"
+
+    def _plain_url(self, path: str) -> str:
+        return (self._public_url or self._connection.url) + path
 
 
 def _stream_info(row: dict[str, Any]) -> StreamInfo:

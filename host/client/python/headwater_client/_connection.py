@@ -10,11 +10,12 @@ from email.utils import mktime_tz, parsedate_tz
 
 import httpx
 
-from ._direct import Direct, may_need_proxy
-from ._errors import HeadwaterError, invalid_argument, refusal, unreachable
-from ._logs import quiet
+from ._direct import NETWORK_ERRORS, Direct, may_need_proxy
+from ._errors import HeadwaterError, has_mark, invalid_argument, is_problem, not_routed, refusal, unreachable
+from ._logs import quiet, warn
 from ._pool import Pool
 from ._protocol import CLOSE_AFTER, CLOSE_REASON, base_url
+from ._timeouts import time_limit
 from ._turnstile import Turnstile
 
 TokenFunction = Callable[[], str | Awaitable[str]]
@@ -24,6 +25,8 @@ _UNDER_WAY_RETRY_SECONDS = 300.0
 _FIRST_DELAY = 0.1
 _MAX_DELAY = 2.0
 _CONNECT_TIMEOUT = 5.0
+# The timeout of httpx matters only for a custom transport that does not report its handshakes.
+_SPARE_CONNECT_SECONDS = 30.0
 _KEEP_ALIVE_INTERVAL = 15.0
 _REQUESTS_PER_TURN = 8
 _READS_PER_TURN = 8
@@ -42,6 +45,8 @@ class Request:
     """Selects the refusals that the caller handles, which are returned instead of raised."""
     is_live: bool = False
     """The body of a successful response is left for the caller, who must then call `Connection.finish`."""
+    is_frequent: bool = False
+    """A small POST, whose first attempt may bypass httpx."""
 
 
 @dataclass(slots=True)
@@ -129,9 +134,13 @@ class Connection:
         self._retry_for = retry_for
         self._on_retry = on_retry
         self._pool = Pool(http)
+        self._connect_timeout = min(timeout, _CONNECT_TIMEOUT)
         self._direct: dict[str, Direct] = {}
-        if self._pool.tls is not None:
-            self._direct = {node: Direct(node, self._pool.tls) for node in self._urls if not may_need_proxy(node)}
+        for node in self._urls:
+            if self._pool.tls is not None and not may_need_proxy(node):
+                self._direct[node] = Direct(node, self._pool.tls, self._connect_timeout)
+        # The URLs that have identified themselves as Headwater.
+        self._identified: set[str] = set()
         self._requests = Turnstile(_REQUESTS_PER_TURN)
         # Live reads queue apart, so that they never keep a writer waiting.
         self.reads = Turnstile(_READS_PER_TURN)
@@ -142,10 +151,14 @@ class Connection:
         return self._credential.current
 
     async def aclose(self) -> None:
-        for direct in self._direct.values():
-            direct.close()
+        self._close_direct()
         with quiet():
             await self._pool.aclose()
+
+    def _close_direct(self) -> None:
+        while self._direct:
+            _, direct = self._direct.popitem()
+            direct.close()
 
     def backoff(self, is_under_way: bool = False) -> Backoff:
         """A write or a read that is under way outlasts longer outages than a call, for which someone waits."""
@@ -160,7 +173,16 @@ class Connection:
 
     def node_of(self, response: httpx.Response) -> str:
         """The URL of the node that sent a response."""
-        return str(response.request.extensions["headwater_node"])
+        return str(response.extensions["headwater_node"])
+
+    def is_proxys_404(self, response: httpx.Response) -> bool:
+        """Some proxies respond with 404 while the server behind them restarts. That says nothing about a stream."""
+        if response.status_code != 404 or has_mark(response) or is_problem(response):
+            return False
+        return response.extensions.get("headwater_node") in self._identified
+
+    def error_of(self, action: str, response: httpx.Response) -> HeadwaterError:
+        return not_routed(action) if self.is_proxys_404(response) else refusal(action, response)
 
     async def send(
         self, request: Request, backoff: Backoff | None = None, first: Attempt | None = None
@@ -171,13 +193,12 @@ class Connection:
 
     async def _send(self, request: Request, backoff: Backoff, first: Attempt | None) -> httpx.Response:
         has_renewed = False
+        attempt = first or await self._reach(request, backoff, may_bypass=request.is_frequent)
         while True:
-            attempt = first or await self._reach(request, backoff)
-            first = None
             response = attempt.response
             if response.is_success or request.accepts(response):
                 return response
-            error = refusal(request.action, response)
+            error = self.error_of(request.action, response)
             status = response.status_code
             if error.code == "not-finalized" and request.headers.keys() & {CLOSE_AFTER, CLOSE_REASON}:
                 request = _without_extensions(request)
@@ -190,16 +211,17 @@ class Connection:
                 has_renewed = True
             elif status == 429:
                 await backoff.wait(error, _retry_after(response))
-            elif is_outage(status):
+            elif is_outage(status) or self.is_proxys_404(response):
                 self.leave(attempt.url)
                 await backoff.wait(error, _retry_after(response))
             else:
                 raise error
+            attempt = await self._reach(request, backoff)
 
     async def send_batch(self, url: str, token: str, request: Request) -> httpx.Response:
         """Makes one attempt. The caller limits its time, reads the response's body, and then calls `finish`."""
         if url in self._direct:
-            return await self._direct[url].post(request.path, _headers(request, token), request.body)
+            return await self._open_direct(url, token, request)
         return await self._open(url, token, request)
 
     async def finish(self, response: httpx.Response) -> None:
@@ -220,9 +242,8 @@ class Connection:
         if self._credential.current is not None:
             return self._credential.current
         while True:
-            deadline = asyncio.timeout(self.timeout)
             try:
-                async with deadline:
+                async with time_limit(self.timeout) as deadline:
                     return await self._credential.get()
             except Exception as cause:
                 # After a first success, the likely cause is an outage of the token's issuer.
@@ -233,19 +254,52 @@ class Connection:
                 error.__cause__ = cause
             await backoff.wait(error)
 
-    async def _reach(self, request: Request, backoff: Backoff) -> Attempt:
+    async def _reach(self, request: Request, backoff: Backoff, may_bypass: bool = False) -> Attempt:
         """Repeats a request until a node responds."""
         while True:
             token = await self._token(request, backoff)
             await (self.reads if request.is_live else self._requests).enter()
             url = self.url
             try:
-                response = await self._open(url, token, request)
-                if not (request.is_live and response.is_success):
-                    await self._read(response)
+                response = await self._try_direct(url, token, request) if may_bypass else None
+                if response is None:
+                    response = await self._open(url, token, request)
+                    if not (request.is_live and response.is_success):
+                        await self._read(response)
                 return Attempt(url, token, response)
             except httpx.RequestError as cause:
                 await backoff.wait(self.broken(request, url, cause))
+            may_bypass = False
+
+    async def _try_direct(self, url: str, token: str, request: Request) -> httpx.Response | None:
+        """Returns `None` if httpx should send the request at once. It then reports any failure of the network."""
+        if url not in self._direct:
+            return None
+        try:
+            async with time_limit(self.timeout):
+                response = await self._open_direct(url, token, request)
+                await self._read(response)
+            return response
+        except TimeoutError as cause:
+            # A second wait would keep the client on a dead node for twice as long.
+            raise httpx.TimeoutException("timed out") from cause
+        except NETWORK_ERRORS:
+            return None
+        except Exception as cause:  # noqa: BLE001
+            if self._direct:
+                self._close_direct()
+                warn("the client's own connections failed, so it uses httpx, which takes more CPU time", cause)
+            return None
+
+    async def _open_direct(self, url: str, token: str, request: Request) -> httpx.Response:
+        response = await self._direct[url].post(request.path, _headers(request, token), request.body)
+        self._identify(url, response)
+        return response
+
+    def _identify(self, url: str, response: httpx.Response) -> None:
+        response.extensions["headwater_node"] = url
+        if url not in self._identified and has_mark(response):
+            self._identified.add(url)
 
     async def _read(self, response: httpx.Response) -> None:
         try:
@@ -263,15 +317,32 @@ class Connection:
                 params=request.query,
                 headers=_headers(request, token),
                 content=request.body,
-                timeout=httpx.Timeout(self.timeout, connect=min(self.timeout, _CONNECT_TIMEOUT), read=silence),
-                extensions={"headwater_node": url},
+                timeout=httpx.Timeout(self.timeout, connect=self.timeout + _SPARE_CONNECT_SECONDS, read=silence),
             )
-            response = await http.send(message, stream=True, follow_redirects=False)
+            response = await _send_with_connect_timeout(http, message, self._connect_timeout)
         except BaseException:
             await self._pool.release(http)
             raise
         response.extensions["headwater_http"] = http
+        self._identify(url, response)
         return response
+
+
+async def _send_with_connect_timeout(http: httpx.AsyncClient, message: httpx.Request, seconds: float) -> httpx.Response:
+    """A handshake takes many turns of the event loop, so httpx's own timeout would end every one on a slow loop."""
+
+    async def trace(event: str, details: object) -> None:
+        if event.endswith(("connect_tcp.started", "start_tls.started")):
+            timer.start(seconds)
+        else:
+            timer.stop()
+
+    message.extensions["trace"] = trace
+    try:
+        async with time_limit(None) as timer:
+            return await http.send(message, stream=True, follow_redirects=False)
+    except TimeoutError as cause:
+        raise httpx.ConnectTimeout(f"no connection within {seconds} s") from cause
 
 
 def is_outage(status: int) -> bool:

@@ -1,21 +1,29 @@
-"""Sends batches with h11 on the event loop's own sockets, for about a third of the CPU time that httpx takes.
+"""Sends batches and appends with h11 on the event loop's own sockets.
 
-It has no timeouts, retries or proxies. The sender limits a batch's time, and repeats its entries through httpx.
+That takes about a third of the CPU time and of the loop's turns that httpx takes. It has no retries or proxies, so it
+makes only first attempts. The caller limits their time, and repeats them through httpx.
 """
 
 import asyncio
+import ipaddress
 import ssl
 import time
 from collections import deque
 from collections.abc import AsyncIterator
+from contextlib import suppress
+from socket import SOCK_STREAM
 from typing import cast
 from urllib.request import getproxies
+from weakref import WeakSet
 
 import h11
 import httpx
 
 from ._pool import IDLE_SECONDS
+from ._timeouts import time_limit
 
+# What the network or a server can cause. Any other error is a fault of this module or its surroundings.
+NETWORK_ERRORS = (OSError, h11.RemoteProtocolError, httpx.RequestError)
 # How long one address of a host is tried before the next is tried too.
 _HAPPY_EYEBALLS_DELAY = 0.25
 
@@ -23,14 +31,16 @@ _HAPPY_EYEBALLS_DELAY = 0.25
 class Direct:
     """The connections to one node."""
 
-    def __init__(self, url: str, tls: ssl.SSLContext) -> None:
+    def __init__(self, url: str, tls: ssl.SSLContext, connect_timeout: float) -> None:
         parts = httpx.URL(url)
+        self._connect_timeout = connect_timeout
         self._tls = tls if parts.scheme == "https" else None
         self._host = parts.raw_host.decode()
         self._port = parts.port or (443 if self._tls else 80)
         self._base = parts.raw_path.decode().rstrip("/")
         # Some firewalls refuse requests without a user agent.
         self._headers = [("Host", parts.netloc.decode()), ("User-Agent", "headwater-client")]
+        self._sockets: WeakSet[_Socket] = WeakSet()
         self._idle: deque[_Socket] = deque()
 
     async def post(self, path: str, headers: dict[str, str], body: bytes) -> httpx.Response:
@@ -46,8 +56,8 @@ class Direct:
             raise
 
     def close(self) -> None:
-        while self._idle:
-            self._idle.pop().abort()
+        for socket in list(self._sockets):
+            socket.abort()
 
     async def _acquire(self) -> "_Socket":
         while self._idle and not self._idle[0].is_usable():
@@ -57,11 +67,53 @@ class Direct:
             if socket.is_usable():
                 return socket
             socket.abort()
+        async with time_limit(self._connect_timeout) as timer:
+            addresses = await _resolve(self._host, self._port)
+            timer.start(self._connect_timeout)
+            if len(addresses) == 1:
+                return await self._connect(addresses[0])
+            return await self._connect_to_any(addresses)
+
+    async def _connect(self, address: str) -> "_Socket":
+        loop = asyncio.get_running_loop()
         socket = _Socket(self._idle)
-        await asyncio.get_running_loop().create_connection(
-            lambda: socket, self._host, self._port, ssl=self._tls, happy_eyeballs_delay=_HAPPY_EYEBALLS_DELAY
-        )
+        name = self._host if self._tls else None
+        await loop.create_connection(lambda: socket, address, self._port, ssl=self._tls, server_hostname=name)
+        self._sockets.add(socket)
         return socket
+
+    async def _connect_to_any(self, addresses: deque[str]) -> "_Socket":
+        """asyncio's `happy_eyeballs_delay` does the same, but uvloop lacks it."""
+        attempts: set[asyncio.Task[_Socket]] = set()
+        try:
+            while True:
+                if addresses:
+                    attempts.add(asyncio.create_task(self._connect(addresses.popleft())))
+                delay = _HAPPY_EYEBALLS_DELAY if addresses else None
+                ended, _ = await asyncio.wait(attempts, timeout=delay, return_when=asyncio.FIRST_COMPLETED)
+                for attempt in ended:
+                    attempts.remove(attempt)
+                    is_last = not attempts and not addresses
+                    if attempt.exception() is None or is_last:
+                        return attempt.result()
+        finally:
+            for attempt in attempts:
+                attempt.cancel()
+                attempt.add_done_callback(_discard)
+
+
+async def _resolve(host: str, port: int) -> deque[str]:
+    """The second address is of another family than the first, whose network may be broken."""
+    with suppress(ValueError):
+        return deque([str(ipaddress.ip_address(host))])
+    first, *others = await asyncio.get_running_loop().getaddrinfo(host, port, type=SOCK_STREAM)
+    others.sort(key=lambda other: other[0] == first[0])
+    return deque(str(address[0]) for *_, address in (first, *others))
+
+
+def _discard(attempt: asyncio.Task["_Socket"]) -> None:
+    if not attempt.cancelled() and attempt.exception() is None:
+        attempt.result().abort()
 
 
 class _Socket(asyncio.Protocol, httpx.AsyncByteStream):
@@ -85,12 +137,17 @@ class _Socket(asyncio.Protocol, httpx.AsyncByteStream):
 
     def is_usable(self) -> bool:
         unexpected, is_closed = self._http.trailing_data
-        return not unexpected and not is_closed and time.monotonic() - self._idle_since < IDLE_SECONDS
+        if unexpected or is_closed or self._transport.is_closing():
+            return False
+        return time.monotonic() - self._idle_since < IDLE_SECONDS
 
     def abort(self) -> None:
         self._transport.abort()
 
     async def request(self, head: h11.Request, body: bytes) -> h11.Response:
+        # uvloop would raise a `RuntimeError`.
+        if self._transport.is_closing():
+            raise ConnectionResetError("the server closed the connection")
         events = (head, h11.Data(body), h11.EndOfMessage())
         self._transport.write(b"".join([self._http.send(event) for event in events]))
         # Only informational responses can come first. For anything else, h11 raises an error.

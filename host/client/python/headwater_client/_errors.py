@@ -43,6 +43,23 @@ def problem(response: httpx.Response) -> dict[str, Any]:
     return body if isinstance(body, dict) else {}
 
 
+def has_mark(response: httpx.Response) -> bool:
+    """Every response of a node has this, unless a proxy replaces the header."""
+    return "headwater-owner" in response.headers.get("Access-Control-Expose-Headers", "").lower()
+
+
+def is_problem(response: httpx.Response) -> bool:
+    """Whether an error has the form of a node's."""
+    if not response.headers.get("Content-Type", "").startswith("application/problem+json"):
+        return False
+    return not response.content or isinstance(problem(response).get("code"), str)
+
+
+def not_routed(action: str) -> HeadwaterError:
+    cause = "a proxy responded with 404 in place of Headwater; check that the server runs, and the proxy's routes"
+    return HeadwaterError(f"cannot {action}: {cause}", "http-404", 404)
+
+
 def refusal(action: str, response: httpx.Response) -> HeadwaterError:
     status = response.status_code
     body = problem(response)

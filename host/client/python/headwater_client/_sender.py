@@ -7,27 +7,33 @@ import asyncio
 import contextvars
 import math
 import time
+from collections import defaultdict
 from collections.abc import Iterator
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from typing import Literal
 
 import httpx
 
 from . import _batch as batch
 from ._connection import Attempt, Backoff, Connection, Request, is_outage
-from ._errors import invalid_argument
-from ._logs import quiet
+from ._direct import NETWORK_ERRORS
+from ._errors import HeadwaterError, bad_response, invalid_argument
+from ._logs import quiet, warn
 from ._pacer import Pacer, wake
+from ._timeouts import time_limit
 
 DEFAULT_DELAY = 0.02
 # A proxy may hold back all results until the last. So entries go alone after this time, which shows the slow streams.
-_SLOW_SECONDS = 1.0
-# How long slow streams then share requests only with each other.
-_APART_SECONDS = 30.0
-# How long all entries go alone after a batch has failed. The time doubles with each failure in a row.
-_FIRST_PAUSE = 0.1
+_SLOW_SECONDS = 0.5
+# How often all streams return to the normal lane.
+_APART_SECONDS = 60.0
+# How long all entries go alone after a batch has failed. The time quadruples with each failure in a row.
+_FIRST_PAUSE = 0.25
 _MAX_PAUSE = 60.0
+
+# Streams in the lane `slow` share batches only with each other, and those in `alone` with none.
+_Lane = Literal["normal", "slow", "alone"]
 
 
 @dataclass(slots=True)
@@ -38,21 +44,73 @@ class _Entry:
     attempt: Attempt | None = None
 
 
+@dataclass(slots=True)
+class _Failure:
+    """Why a batch has ended early."""
+
+    cause: Exception
+    kind: Literal["slow", "temporary", "no route", "unexpected"]
+
+
+class _Pauses:
+    """Turns batches off after a failure, and logs each cause once, unless it is an outage or an older server."""
+
+    def __init__(self, is_off: bool) -> None:
+        self.until = math.inf if is_off else -math.inf
+        self._next = _FIRST_PAUSE
+        self._has_failed = False
+        self._works_alone = False
+        self._logged: set[str] = set()
+
+    @property
+    def is_paused(self) -> bool:
+        return time.monotonic() < self.until
+
+    def record_results(self) -> None:
+        self._next = _FIRST_PAUSE
+        self._has_failed = False
+        self._works_alone = False
+
+    def record_single(self) -> None:
+        self._works_alone = self._has_failed
+
+    def record_failure(self, failure: _Failure) -> None:
+        # Concurrent batches fail together, and must count only once.
+        if self.is_paused:
+            return
+        seconds = self._next if failure.kind in ("slow", "temporary") else _MAX_PAUSE
+        self.until = time.monotonic() + seconds
+        self._next = min(4 * seconds, _MAX_PAUSE)
+        self._has_failed = True
+        # In an outage, single requests fail too. A busy server may be slow a few times.
+        persists = failure.kind == "temporary" or (failure.kind == "slow" and seconds == _MAX_PAUSE)
+        if failure.kind == "unexpected" or (persists and self._works_alone):
+            self._log(failure.cause)
+
+    def _log(self, cause: Exception) -> None:
+        key = cause.code if isinstance(cause, HeadwaterError) else type(cause).__name__
+        if key not in self._logged:
+            self._logged.add(key)
+            warn("batches fail, so appends go alone and take more CPU time (`batch_delay=None` stops trying)", cause)
+
+
 class Sender:
     def __init__(self, connection: Connection, delay: float | None) -> None:
         if delay is not None and not (isinstance(delay, int | float) and 0 <= delay < math.inf):
             raise invalid_argument("invalid `batch_delay`: expected a number of seconds, or None")
         self._connection = connection
+        self._is_off = delay is None
         self._pacer = Pacer(delay or 0)
+        self._pauses = _Pauses(self._is_off)
         self._queue: list[_Entry] = []
         self._batches: set[asyncio.Task[None]] = set()
-        self._slow_streams: set[str] = set()
-        self._paused_until = math.inf if delay is None else -math.inf
-        self._next_pause = _FIRST_PAUSE
+        # The streams that are not in the normal lane.
+        self._lanes: dict[str, _Lane] = {}
+        self._lanes_expire = -math.inf
 
     async def aclose(self) -> None:
         """Closes the connection too, before the entries of unfinished batches can go alone."""
-        self._paused_until = math.inf
+        self._pauses.until = math.inf
         for task in self._batches:
             task.cancel()
         await self._connection.aclose()
@@ -61,96 +119,107 @@ class Sender:
 
     def gather(self, stream: str, due: asyncio.Future[None]) -> None:
         """Completes `due` when a reply should take its waiting messages and send them."""
-        if self._is_paused():
+        if self._pauses.is_paused:
             wake(due)
         else:
             self._pacer.add(stream, due)
 
     async def send(self, request: Request, backoff: Backoff | None = None) -> httpx.Response:
         """Like `Connection.send`, for an append or a renewal."""
-        if self._is_paused() or not batch.fits(request):
-            return await self._send_alone(request, backoff)
+        stream = batch.stream_of(request)
+        request.is_frequent = not self._is_off and batch.fits(request)
+        if self._pauses.is_paused or not request.is_frequent:
+            return await self._send_alone(stream, request, backoff)
+
         loop = asyncio.get_running_loop()
         if not self._queue:
             loop.call_soon(self._flush)
-        entry = _Entry(request, batch.stream_of(request), loop.create_future())
+        entry = _Entry(request, stream, loop.create_future())
         self._queue.append(entry)
         await entry.done
         if entry.attempt is None:
-            return await self._send_alone(request, backoff)
+            return await self._send_alone(stream, request, backoff)
+
         response = entry.attempt.response
         if response is batch.ACKNOWLEDGED or response.is_success:
+            self._lanes.pop(stream, None)
             return response
-        if response.status_code != 404:
-            return await self._send_alone(request, backoff, entry.attempt)
-        # A proxy that routes by path may have sent the batch to another cluster than this stream's.
-        response = await self._send_alone(request, backoff)
+        if response.status_code not in (403, 404):
+            return await self._connection.send(request, backoff, entry.attempt)
+        # A proxy or a custom httpx client may choose the cluster or the credential by the stream.
+        response = await self._connection.send(request, backoff)
         if response.is_success:
-            self._pause(_MAX_PAUSE)
+            self._lanes[stream] = "alone"
         return response
 
-    async def _send_alone(
-        self, request: Request, backoff: Backoff | None, first: Attempt | None = None
-    ) -> httpx.Response:
-        loop = asyncio.get_running_loop()
-        timer = loop.call_later(_SLOW_SECONDS, self._keep_apart, batch.stream_of(request))
-        try:
-            return await self._connection.send(request, backoff, first)
-        finally:
-            timer.cancel()
-
-    def _keep_apart(self, stream: str) -> None:
-        if stream not in self._slow_streams:
-            self._slow_streams.add(stream)
-            asyncio.get_running_loop().call_later(_APART_SECONDS, self._slow_streams.discard, stream)
+    async def _send_alone(self, stream: str, request: Request, backoff: Backoff | None) -> httpx.Response:
+        started = time.monotonic()
+        response = await self._connection.send(request, backoff)
+        if response.is_success:
+            self._pauses.record_single()
+        if self._lanes.get(stream) == "slow" and time.monotonic() - started < _SLOW_SECONDS:
+            del self._lanes[stream]
+        return response
 
     def _flush(self) -> None:
-        quick: dict[str, _Entry] = {}
-        slow: dict[str, _Entry] = {}
+        if time.monotonic() > self._lanes_expire:
+            self._lanes.clear()
+            self._lanes_expire = time.monotonic() + _APART_SECONDS
+
+        groups: defaultdict[_Lane, dict[str, _Entry]] = defaultdict(dict)
         for entry in self._queue:
-            group = slow if entry.stream in self._slow_streams else quick
+            lane = self._lanes.get(entry.stream, "normal")
             # The server would store the entries of one stream one after another, each with a flush of its own.
-            if entry.stream in group or entry.done.cancelled():
+            if lane == "alone" or entry.stream in groups[lane] or entry.done.cancelled():
                 wake(entry.done)
             else:
-                group[entry.stream] = entry
+                groups[lane][entry.stream] = entry
         self._queue.clear()
-        for entries in _split(list(quick.values())):
-            self._start(entries, min(_SLOW_SECONDS, self._connection.timeout))
-        for entries in _split(list(slow.values())):
-            self._start(entries, self._connection.timeout)
 
-    def _start(self, entries: list[_Entry], timeout: float) -> None:
+        for lane, group in groups.items():
+            for entries in _split(list(group.values())):
+                self._start(entries, lane)
+
+    def _start(self, entries: list[_Entry], lane: _Lane) -> None:
         token = self._connection.token
         # Only a caller's task may call the token function, which may need its context.
-        if len(entries) == 1 or token is None or self._is_paused():
+        if len(entries) == 1 or token is None or self._pauses.is_paused:
             for entry in entries:
                 wake(entry.done)
             return
         # The hooks of a custom httpx client must not take the batch for a request of one of its callers.
-        task = asyncio.create_task(self._run(entries, token, timeout), context=contextvars.Context())
+        task = asyncio.create_task(self._run(entries, token, lane), context=contextvars.Context())
         self._batches.add(task)
         task.add_done_callback(partial(self._finish, entries))
 
-    async def _run(self, entries: list[_Entry], token: str, timeout: float) -> None:
-        # If the cause of an error also affects single requests, they report it.
-        with quiet(), suppress(Exception):
-            async with asyncio.timeout(timeout):
-                await self._exchange(entries, token)
-        if any(entry.attempt is not None for entry in entries):
-            self._next_pause = _FIRST_PAUSE
-        elif not self._is_paused():
-            self._pause(self._next_pause)
-            self._next_pause = min(2 * self._next_pause, _MAX_PAUSE)
+    async def _run(self, entries: list[_Entry], token: str, lane: _Lane) -> None:
+        seconds = min(_SLOW_SECONDS, self._connection.timeout)
+        try:
+            with quiet():
+                async with time_limit(seconds):
+                    failure = await self._exchange(entries, token)
+        except TimeoutError:
+            failure = _Failure(TimeoutError(f"no result within {seconds} s"), "slow")
+            for entry in entries:
+                if entry.attempt is None:
+                    self._lanes[entry.stream] = "slow"
+        except NETWORK_ERRORS as error:
+            failure = _Failure(error, "temporary")
+        except Exception as error:  # noqa: BLE001
+            failure = _Failure(error, "unexpected")
 
-    async def _exchange(self, entries: list[_Entry], token: str) -> None:
+        if any(entry.attempt is not None for entry in entries):
+            self._pauses.record_results()
+        elif failure is not None and lane == "normal":
+            self._pauses.record_failure(failure)
+
+    async def _exchange(self, entries: list[_Entry], token: str) -> _Failure | None:
         url = self._connection.url
         response = await self._connection.send_batch(url, token, batch.encode([entry.request for entry in entries]))
         try:
             if not batch.has_results(response):
-                if response.status_code not in (401, 429) and not is_outage(response.status_code):
-                    self._pause(_MAX_PAUSE)
-                return
+                await response.aread()
+                return self._failure_of(response)
             rest = b""
             async for chunk in response.aiter_bytes():
                 *lines, rest = (rest + chunk).split(b"\n")
@@ -160,18 +229,25 @@ class Sender:
                     wake(entries[index].done)
         finally:
             await self._connection.finish(response)
+        if all(entry.attempt is None for entry in entries):
+            raise bad_response(batch.ACTION, response)
+        return None
+
+    def _failure_of(self, response: httpx.Response) -> _Failure:
+        if response.is_success:
+            return _Failure(bad_response(batch.ACTION, response), "unexpected")
+        error = self._connection.error_of(batch.ACTION, response)
+        status = response.status_code
+        is_down = is_outage(status) or self._connection.is_proxys_404(response)
+        if is_down or status in (401, 429) or error.code == "invalid-batch":
+            return _Failure(error, "temporary")
+        return _Failure(error, "no route" if status == 404 else "unexpected")
 
     def _finish(self, entries: list[_Entry], task: asyncio.Task[None]) -> None:
         """A callback, because a task that is cancelled before its start runs no `finally` block."""
         self._batches.discard(task)
         for entry in entries:
             wake(entry.done)
-
-    def _is_paused(self) -> bool:
-        return time.monotonic() < self._paused_until
-
-    def _pause(self, seconds: float) -> None:
-        self._paused_until = max(self._paused_until, time.monotonic() + seconds)
 
 
 def _split(entries: list[_Entry]) -> Iterator[list[_Entry]]:

@@ -1,7 +1,6 @@
 """Writes one reply: creates its stream, stores each message of a source exactly once, and closes it."""
 
 import asyncio
-import logging
 import time
 import uuid
 from collections import deque
@@ -15,12 +14,12 @@ from . import _protocol as protocol
 from ._batch import ACKNOWLEDGED, MAX_BODY_BYTES
 from ._connection import Backoff, Connection, Request
 from ._errors import HeadwaterError, bad_response, problem, refusal
+from ._logs import logger
 from ._pacer import wake
 from ._renewals import Renewals
 from ._sender import Sender
+from ._timeouts import time_limit
 from ._types import Ending, Reason
-
-logger = logging.getLogger("headwater_client")
 
 _BATCH_BYTES = 512 << 10
 _PAUSE_INTERVAL = 0.005
@@ -255,9 +254,11 @@ class Writer:
             response = await self._sender.send(request, backoff)
             if response.is_success or _says_closed(response):
                 return response
-            if problem(response).get("code") in ("not-found", "deleted"):
-                raise refusal(self._action, response)
-            self._can_renew = False
+            # After a proxy's 404, HEAD waits for the server if that is restarting, and renewals then go on.
+            if not self._connection.is_proxys_404(response):
+                if problem(response).get("code") in ("not-found", "deleted"):
+                    raise refusal(self._action, response)
+                self._can_renew = False
         return await self._connection.send(Request(self._action, "HEAD", self._path), backoff)
 
     async def _send_rest(self, outbox: Outbox) -> None:
@@ -328,7 +329,7 @@ async def _clean_up(step: Callable[[], Awaitable[None]]) -> None:
     async def attempt() -> None:
         # The caller has an error of its own to raise, and the server's timer closes the stream.
         with suppress(Exception):
-            async with asyncio.timeout_at(deadline):
+            async with time_limit(deadline - asyncio.get_running_loop().time()):
                 await step()
 
     cancellation = None

@@ -51,6 +51,8 @@ export class Batch {
   #characters = 0
   #attempt: Attempt | Dispatch | undefined
   hasResults = false
+  /** Whether the request was dropped because no entry waited any longer. */
+  wasSlow = false
 
   get size(): number {
     return this.#pending.size
@@ -60,9 +62,9 @@ export class Batch {
     return this.size >= MOST_ENTRIES || this.#characters >= MOST_CHARACTERS
   }
 
-  /** Where the request went. Only for a batch with results. */
-  get target(): Target {
-    return this.#attempt?.target as Target
+  /** Where the request went. Undefined if the token function has failed. */
+  get target(): Target | undefined {
+    return this.#attempt?.target
   }
 
   has(path: string): boolean {
@@ -77,7 +79,9 @@ export class Batch {
   /** Stops waiting for the stream's result, and drops the request once nobody waits. */
   giveUp(path: string): void {
     this.#settle(path)
-    if (this.size === 0) this.#attempt?.close()
+    if (this.size > 0) return
+    this.wasSlow = true
+    this.#attempt?.close()
   }
 
   /** Settles the remaining entries without a result. */
@@ -100,7 +104,7 @@ export class Batch {
       init: { redirect: "error", window: null },
     }
     const dispatcher = nodeDispatcher(http)
-    const attempt = dispatcher ? new Dispatch(dispatcher, http.route, call) : new Attempt(http, call)
+    const attempt = dispatcher ? new Dispatch(dispatcher, http, call) : new Attempt(http, call)
     this.#attempt = attempt
     await attempt.start()
 

@@ -1,4 +1,4 @@
-import { badResponse, hasCode, HeadwaterError, invalidArgument, parseJson } from "./errors.js"
+import { badResponse, hasCode, HeadwaterError, invalidArgument, NotRouted, parseJson } from "./errors.js"
 import { Http, type Sender } from "./http.js"
 import { baseUrl, escapePath, streamPath } from "./names.js"
 import { append, close, closeReason, create, encode, JSON_TYPE, producerHeaders, randomId } from "./protocol.js"
@@ -178,13 +178,15 @@ export class Headwater {
     const body = JSON.stringify({ stream: path, expires_in: expiresIn })
     try {
       const call = { action, method: "POST", path: "/__ds/signed-urls", headers: JSON_TYPE, body }
-      const response = await this.#http.send(call)
+      // A proxy in front of an open server may pass on only the paths of streams.
+      const response = await this.#http.send({ ...call, mayLackRoute: !this.#hasToken })
       const { url } = Object(parseJson(response.body)) as { url?: unknown }
       if (typeof url !== "string") throw badResponse(action)
       // The server does not know the scheme or the path prefix of a proxy.
       return (this.#publicUrl ?? response.base) + path + url.slice(url.indexOf("?"))
     } catch (error) {
-      const isOpen = hasCode(error, "auth-disabled") || (!this.#hasToken && hasCode(error, "not-found"))
+      const lacksRoute = hasCode(error, "not-found") || error instanceof NotRouted
+      const isOpen = hasCode(error, "auth-disabled") || (!this.#hasToken && lacksRoute)
       if (!isOpen) throw error
       return (this.#publicUrl ?? (await this.#http.route.target()).base) + path
     }

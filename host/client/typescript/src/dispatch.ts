@@ -1,16 +1,16 @@
 // Sends a batch through the connection pool behind Node's `fetch`, which halves a backend's CPU time. The application's
 // settings of that pool, such as a proxy or a CA, still apply.
 
-import { HeadwaterError, Refusal } from "./errors.js"
+import { HeadwaterError } from "./errors.js"
 import type { Call, Http } from "./http.js"
-import type { Route, Target } from "./routes.js"
+import type { Target } from "./routes.js"
 
 /** undici shares its pool under this key. The number is the version of the interface below. */
 const DISPATCHER = Symbol.for("undici.globalDispatcher.1")
 
 interface Handler {
   onConnect(abort: () => void): void
-  onHeaders(status: number): boolean
+  onHeaders(status: number, fields: unknown[]): boolean
   onData(chunk: Uint8Array): boolean
   onComplete(): void
   onError(error: unknown): void
@@ -26,28 +26,39 @@ export function nodeDispatcher(http: Http): Dispatcher | undefined {
   return (globalThis as { [DISPATCHER]?: Dispatcher })[DISPATCHER]
 }
 
+/** Returns the headers that tell a node from a proxy. The list has buffers, each name before its value. */
+function toHeaders(fields: unknown[]): Headers {
+  const headers = new Headers()
+  for (let index = 0; index < fields.length; index += 2) {
+    const name = String(fields[index])
+    if (/^(content-type|access-control-expose-headers)$/i.test(name)) headers.append(name, String(fields[index + 1]))
+  }
+  return headers
+}
+
 /** Like an `Attempt`, but it follows no redirect, and its caller must bound the wait with `close`. */
 export class Dispatch {
   target: Target | undefined
   readonly #dispatcher: Dispatcher
-  readonly #route: Route
+  readonly #http: Http
   readonly #call: Call
   #status = 0
+  #fields: unknown[] = []
   #unread = ""
   #isComplete = false
   #failure: HeadwaterError | undefined
   #abort: (() => void) | undefined
   #wake: (() => void) | undefined
 
-  constructor(dispatcher: Dispatcher, route: Route, call: Call) {
+  constructor(dispatcher: Dispatcher, http: Http, call: Call) {
     this.#dispatcher = dispatcher
-    this.#route = route
+    this.#http = http
     this.#call = call
   }
 
   async start(): Promise<void> {
     const { action, method, path, body } = this.#call
-    this.target = await this.#route.target()
+    this.target = await this.#http.route.target()
     const { origin, pathname } = new URL(this.target.base + path)
     // Firewalls and policies see the same agent as with `fetch`.
     const headers: Record<string, string> = { "user-agent": "node", ...this.#call.headers }
@@ -55,9 +66,14 @@ export class Dispatch {
     this.#dispatcher.dispatch({ origin, path: pathname, method, headers, body }, this.#handler())
 
     while (this.#status < 200) await this.#changed()
-    if (this.#status < 300) return
+    if (this.#status < 300) {
+      // Building a `Headers` for each batch would be slow.
+      if (!this.#http.identities.has(this.target)) this.#http.identities.observe(this.target, toHeaders(this.#fields))
+      return
+    }
     while (!this.#isComplete) await this.#changed()
-    throw new Refusal(action, { status: this.#status, headers: new Headers() }, this.#unread)
+    const response = { status: this.#status, headers: toHeaders(this.#fields) }
+    throw this.#http.identities.errorOf(action, this.target, response, this.#unread)
   }
 
   /** Returns the next part of the body, or undefined at its end. */
@@ -82,8 +98,9 @@ export class Dispatch {
         this.#abort = abort
         if (this.#failure) abort()
       },
-      onHeaders: (status) => {
+      onHeaders: (status, fields) => {
         this.#status = status
+        this.#fields = fields
         this.#wake?.()
         return true
       },
@@ -103,7 +120,8 @@ export class Dispatch {
   }
 
   #fail(cause?: unknown): void {
-    this.#failure ??= new HeadwaterError("unreachable", `cannot ${this.#call.action}: no complete response`, { cause })
+    const problem = cause instanceof Error ? cause.message : "no complete response"
+    this.#failure ??= new HeadwaterError("unreachable", `cannot ${this.#call.action}: ${problem}`, { cause })
     this.#wake?.()
   }
 

@@ -15,7 +15,7 @@ export class HeadwaterError extends Error {
   }
 }
 
-type ResponseHead = Pick<Response, "status" | "headers">
+export type ResponseHead = Pick<Response, "status" | "headers">
 
 /** An error response, with the headers that only this package reads. */
 export class Refusal extends HeadwaterError {
@@ -33,6 +33,14 @@ export class Refusal extends HeadwaterError {
 
   get headers(): Headers {
     return this.#headers
+  }
+}
+
+/** A proxy's 404 in place of a node's response, as during a restart. It says nothing about the stream. */
+export class NotRouted extends HeadwaterError {
+  constructor(action: string) {
+    const problem = "a proxy responded with 404 in place of Headwater. Check that the server runs, and the proxy's routes"
+    super("http-404", `cannot ${action}: ${problem}`, { status: 404 })
   }
 }
 

@@ -1,9 +1,11 @@
 // Sends requests. No wait for the network is unbounded, because a host that loses power closes no connection.
 
-import { HeadwaterError, Refusal } from "./errors.js"
+import { HeadwaterError, NotRouted, type Refusal } from "./errors.js"
+import { Identities } from "./identity.js"
 import { Retries, type Patience, type RequestOptions } from "./retry.js"
 import type { Route, Target } from "./routes.js"
-import { abortable, checkDuration, startTimer } from "./time.js"
+import { abort, throwIfAborted } from "./signals.js"
+import { abortable, checkDuration, startTimeout } from "./time.js"
 
 /** Longer than the server's own deadline for a request, which is 10 s. */
 const TIMEOUT = 15
@@ -21,6 +23,8 @@ export interface Call {
   patience?: Patience
   /** The application may wait for this call before it makes the next, so the sender decides whether to gather. */
   isAwaited?: boolean
+  /** The caller can do without this route, so a proxy's 404 is not retried. */
+  mayLackRoute?: boolean
   /** Further options of `fetch`. */
   init?: RequestInit
 }
@@ -47,6 +51,7 @@ export interface Sender {
 export class Http {
   readonly route: Route
   readonly options: RequestOptions
+  readonly identities = new Identities()
 
   constructor(route: Route, options: RequestOptions) {
     checkDuration("timeout", options.timeout)
@@ -69,12 +74,30 @@ export class Http {
         const { status, headers } = await attempt.start()
         return { status, headers, body: await attempt.readAll(), base: (attempt.target as Target).base }
       } catch (error) {
+        if (call.mayLackRoute && error instanceof NotRouted) throw error
         await retries.wait(error, attempt.target, call.signal)
       } finally {
         attempt.close()
       }
     }
   }
+}
+
+interface Body {
+  read(): Promise<{ done: boolean; value?: Uint8Array | string }>
+}
+
+function bodyOf(response: Response): Body | undefined {
+  if (response.body === null) return undefined
+  if ((response.body as unknown) !== undefined) return response.body.getReader()
+  // React Native's own `fetch` has no streams.
+  let isRead = false
+  async function read() {
+    if (isRead) return { done: true }
+    isRead = true
+    return { done: false, value: await response.text() }
+  }
+  return { read }
 }
 
 /** One request and its response. */
@@ -84,8 +107,8 @@ export class Attempt {
   readonly #call: Call
   readonly #timeout: number
   readonly #controller = new AbortController()
-  readonly #decoder = new TextDecoder()
-  #body: ReadableStreamDefaultReader<Uint8Array> | undefined
+  #decoder: TextDecoder | undefined
+  #body: Body | undefined
   #isComplete = false
 
   constructor(http: Http, call: Call) {
@@ -98,7 +121,7 @@ export class Attempt {
   /** Returns a successful response, whose body has not been read. */
   async start(): Promise<Response> {
     const { action, method, path, query = {}, body, signal, init } = this.#call
-    signal?.throwIfAborted()
+    throwIfAborted(signal)
     this.target = await this.#within(this.#timeout, this.#http.route.target())
 
     const url = new URL(this.target.base + path)
@@ -111,9 +134,10 @@ export class Attempt {
     // Without `no-store`, Chromium makes a second reader of the same URL wait for the first.
     const sent = send(url.href, { method, headers, body, cache: "no-store", signal: this.#controller.signal, ...init })
     const response = await this.#fromNetwork(this.#timeout, sent)
-    this.#body = response.body?.getReader()
+    this.#http.identities.observe(this.target, response.headers)
+    this.#body = bodyOf(response)
     this.#isComplete = !this.#body
-    if (!response.ok) throw new Refusal(action, response, await this.readAll())
+    if (!response.ok) throw this.#http.identities.errorOf(action, this.target, response, await this.readAll())
     return response
   }
 
@@ -122,7 +146,8 @@ export class Attempt {
     if (!this.#body) return undefined
     const { done, value } = await this.#fromNetwork(this.#timeout + grace, this.#body.read())
     this.#isComplete = done
-    return done ? undefined : this.#decoder.decode(value, { stream: true })
+    if (done) return undefined
+    return typeof value === "string" ? value : (this.#decoder ??= new TextDecoder()).decode(value, { stream: true })
   }
 
   async readAll(): Promise<string> {
@@ -152,13 +177,13 @@ export class Attempt {
   }
 
   async #within<T>(seconds: number, promise: Promise<T>): Promise<T> {
-    const timer = startTimer(seconds, () => {
-      this.#controller.abort(this.unreachable(`no response within ${String(seconds)} s`))
+    const cancel = startTimeout(seconds, () => {
+      abort(this.#controller, this.unreachable(`no response within ${String(seconds)} s`))
     })
     try {
       return await abortable(promise, this.#controller.signal)
     } finally {
-      clearTimeout(timer)
+      cancel()
     }
   }
 }

@@ -6,6 +6,7 @@ import { Attempt, Http } from "./http.js"
 import type { Reason } from "./protocol.js"
 import type { RequestOptions } from "./retry.js"
 import { SignedUrl, type Credential } from "./routes.js"
+import { throwIfAborted } from "./signals.js"
 import { checkDuration, now, sleep } from "./time.js"
 
 export interface ReadOptions {
@@ -137,7 +138,7 @@ export class StreamReader<T> implements Reader<T> {
       this.#skip -= messages.length
     }
     for (const message of fresh) {
-      this.#options.signal?.throwIfAborted()
+      throwIfAborted(this.#options.signal)
       this.#skip += 1
       if (this.#skip === messages.length) {
         this.#start = streamNextOffset

@@ -1,7 +1,8 @@
 // Decides whether and when a failed request is repeated. Every request of this package is safe to repeat.
 
-import { HeadwaterError, Refusal } from "./errors.js"
+import { HeadwaterError, NotRouted, Refusal } from "./errors.js"
 import type { Route, Target } from "./routes.js"
+import { throwIfAborted } from "./signals.js"
 import { now, sleep } from "./time.js"
 
 export interface RequestOptions {
@@ -22,8 +23,9 @@ const RETRY_FOR = { first: 30, underWay: 300 }
 const FIRST_DELAY = 0.1
 const LONGEST_DELAY = 2
 
-export function isTemporary({ code, status = 0 }: HeadwaterError): boolean {
-  if (code === "unreachable" || status === 408 || status === 429) return true
+export function isTemporary(error: HeadwaterError): boolean {
+  const { code, status = 0 } = error
+  if (error instanceof NotRouted || code === "unreachable" || status === 408 || status === 429) return true
   return status >= 500 && status !== 501 && status !== 507
 }
 
@@ -51,7 +53,7 @@ export class Retries {
 
   /** Waits until the next attempt is due, or throws the error if there must be none. */
   async wait(error: unknown, target: Target | undefined, signal: AbortSignal | undefined): Promise<void> {
-    signal?.throwIfAborted()
+    throwIfAborted(signal)
     if (!(error instanceof HeadwaterError)) throw error
     if (error.status === 401) {
       if (!this.#route.renew()) throw error

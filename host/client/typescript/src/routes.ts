@@ -2,7 +2,7 @@
 
 import { invalidArgument } from "./errors.js"
 import { baseUrl, httpUrl } from "./names.js"
-import { abortable } from "./time.js"
+import { abortable, startTimeout } from "./time.js"
 
 /** A token or a signed URL, or a function that returns a fresh one. */
 export type Credential = string | (() => string | Promise<string>)
@@ -37,11 +37,14 @@ class CachedCredential {
     if (this.#value === undefined) {
       this.#value = await this.#source()
     } else if (this.#stale) {
+      const deadline = new AbortController()
+      const cancel = startTimeout(RENEWAL_TIMEOUT, () => deadline.abort())
       try {
-        this.#value = await abortable(Promise.resolve(this.#source()), AbortSignal.timeout(RENEWAL_TIMEOUT * 1000))
+        this.#value = await abortable(Promise.resolve(this.#source()), deadline.signal)
       } catch {
         // The issuer may be restarting. If the previous value no longer works, the next 401 asks again.
       }
+      cancel()
       // Only now, so that a concurrent request does not repeat the refused value.
       this.#stale = false
     }

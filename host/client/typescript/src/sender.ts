@@ -2,12 +2,14 @@
 // the first attempt: whatever it does not settle is sent alone, which the producer's sequence number makes safe.
 
 import { Batch, type Result } from "./batch.js"
-import { hasCode, HeadwaterError, Refusal } from "./errors.js"
+import { Refusal } from "./errors.js"
 import type { Call, Http, Sender, Success } from "./http.js"
 import { Pacer } from "./pacer.js"
+import { failureOf, LONGEST_PAUSE, Pauses } from "./pauses.js"
 import { LARGEST_ENTRY, RENEW } from "./protocol.js"
-import { isTemporary } from "./retry.js"
+import type { Target } from "./routes.js"
 import { afterTurn, HAS_TURNS, ISOLATES_REQUESTS } from "./runtime.js"
+import { throwIfAborted } from "./signals.js"
 import { checkDuration, now } from "./time.js"
 
 const BATCH_DELAY = 0.02
@@ -17,20 +19,11 @@ const FEW_CALLERS = 16
 const SLOW = 0.5
 /** That time is counted in ticks, so that a busy or frozen process does not take all streams for slow. */
 const SLOW_TICKS = 10
-/** How long batches are off after a failure. */
-const FIRST_PAUSE = 0.25
-const LONGEST_PAUSE = 60
 
 export function createSender(http: Http, delay: number | null = BATCH_DELAY): Sender {
   if (delay === null) return http
   checkDuration("batchDelay", delay)
   return ISOLATES_REQUESTS ? http : new BatchSender(http, delay)
-}
-
-/** Whether the next batch would fail too, because the server or a proxy does not accept the route. */
-function refusesRoute(error: unknown): boolean {
-  if (!(error instanceof HeadwaterError)) return false
-  return !isTemporary(error) && error.status !== 401 && !hasCode(error, "invalid-batch")
 }
 
 function fitsBatch({ path, body = "" }: Call): boolean {
@@ -44,13 +37,12 @@ type Lane = "normal" | "slow" | "alone"
 class BatchSender implements Sender {
   readonly #http: Http
   readonly #pacer: Pacer
+  readonly #pauses = new Pauses()
   /** The batches that leave at the end of this turn. */
   readonly #open = new Map<Lane, Batch>()
   /** The streams that are not in the normal lane. */
   readonly #lanes = new Map<string, Lane>()
   #lanesExpire = 0
-  #pausedUntil = 0
-  #nextPause = FIRST_PAUSE
   #awaitedCalls = 0
   /** Whether an awaited call has ended in this turn, so that the next one may come from the same caller. */
   #awaitedJustEnded = false
@@ -61,7 +53,7 @@ class BatchSender implements Sender {
   }
 
   gather(path: string, limit?: number): Promise<void> | undefined {
-    return now() < this.#pausedUntil ? undefined : this.#pacer.wait(path, limit)
+    return this.#pauses.isPaused ? undefined : this.#pacer.wait(path, limit)
   }
 
   readonly stopGathering = (): void => {
@@ -86,18 +78,19 @@ class BatchSender implements Sender {
   }
 
   async #sendNow(call: Call): Promise<Success> {
-    call.signal?.throwIfAborted()
+    throwIfAborted(call.signal)
     const path = call.path.endsWith(RENEW) ? call.path.slice(0, -RENEW.length) : call.path
     const batch = this.#batchFor(path, call)
     const result = batch && (await this.#resultOf(batch, path, call))
     if (!result) return this.#sendAlone(path, call)
 
+    const target = batch.target as Target
     const { status, headers = {}, problem } = result
     if (status >= 200 && status < 300) {
       this.#lanes.delete(path)
       // Building a `Headers` would take longer than all other work for an entry.
       const fields = { get: (name: string) => headers[name] ?? null, has: (name: string) => name in headers }
-      return { status, headers: fields, body: "", base: batch.target.base }
+      return { status, headers: fields, body: "", base: target.base }
     }
     if (status === 403 || status === 404) {
       // A proxy or a custom `fetch` may choose the cluster or the credential by the stream.
@@ -106,7 +99,7 @@ class BatchSender implements Sender {
       return response
     }
     const error = new Refusal(call.action, { status, headers: new Headers(headers) }, JSON.stringify(problem ?? {}))
-    return this.#http.send(call, { error, target: batch.target })
+    return this.#http.send(call, { error, target })
   }
 
   /** Returns undefined if the call must go alone. */
@@ -117,7 +110,7 @@ class BatchSender implements Sender {
       this.#lanesExpire = time + LONGEST_PAUSE
     }
     const lane = this.#lanes.get(path) ?? "normal"
-    if (time < this.#pausedUntil || lane === "alone" || !fitsBatch(call)) return undefined
+    if (this.#pauses.isPaused || lane === "alone" || !fitsBatch(call)) return undefined
 
     if (this.#open.get(lane)?.isFull) this.#flush()
     const batch = this.#open.get(lane) ?? new Batch()
@@ -149,6 +142,7 @@ class BatchSender implements Sender {
   async #sendAlone(path: string, call: Call): Promise<Success> {
     const started = now()
     const response = await this.#http.send(call)
+    this.#pauses.recordSingle()
     if (this.#lanes.get(path) === "slow" && now() - started < SLOW) this.#lanes.delete(path)
     return response
   }
@@ -164,14 +158,13 @@ class BatchSender implements Sender {
     try {
       if (batch.size > 1) await batch.send(this.#http)
     } catch (error) {
-      if (refusesRoute(error)) this.#nextPause = LONGEST_PAUSE
-      // Concurrent batches fail together, and must count only once.
-      if (!batch.hasResults && lane === "normal" && now() >= this.#pausedUntil) {
-        this.#pausedUntil = now() + this.#nextPause
-        this.#nextPause = Math.min(4 * this.#nextPause, LONGEST_PAUSE)
+      // Single requests report an error of the token function.
+      if (!batch.hasResults && lane === "normal" && batch.target) {
+        if (batch.wasSlow) this.#pauses.recordFailure("slow", `no result within ${SLOW} s`)
+        else this.#pauses.recordFailure(failureOf(error), error)
       }
     }
-    if (batch.hasResults) this.#nextPause = FIRST_PAUSE
+    if (batch.hasResults) this.#pauses.recordResults()
     batch.close()
   }
 }

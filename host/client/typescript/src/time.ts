@@ -1,9 +1,13 @@
 // Durations are in seconds throughout the package.
 
 import { invalidArgument } from "./errors.js"
+import { afterTurn } from "./runtime.js"
+import { abortReason } from "./signals.js"
 
 /** `setTimeout` fires at once after a longer delay. */
 const LONGEST_TIMER = 2 ** 31 - 1
+/** More than a request with a new connection takes. They pass in microseconds, unless the application is busy. */
+const SPARE_TURNS = 12
 
 export function now(): number {
   return performance.now() / 1000
@@ -17,11 +21,29 @@ export function startTimer(seconds: number, callback: () => void): number {
   return setTimeout(callback, Math.min(seconds * 1000, LONGEST_TIMER))
 }
 
+/**
+ * Calls back when the time is up and the event loop has then had a few turns, so that a slow loop cannot cause a timeout
+ * by itself. Returns a function that cancels this.
+ */
+export function startTimeout(seconds: number, callback: () => void): () => void {
+  let isCancelled = false
+  function countDown(turns: number) {
+    if (isCancelled) return
+    if (turns === 0) callback()
+    else afterTurn(() => countDown(turns - 1))
+  }
+  const timer = startTimer(seconds, () => countDown(SPARE_TURNS))
+  return () => {
+    isCancelled = true
+    clearTimeout(timer)
+  }
+}
+
 /** Throws the signal's reason as soon as it is aborted, even if the promise never settles. */
 export function abortable<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
   return new Promise((resolve, reject) => {
     function abort() {
-      reject(signal?.reason as Error)
+      reject(abortReason(signal as AbortSignal) as Error)
     }
     if (signal?.aborted) abort()
     signal?.addEventListener("abort", abort)

@@ -1,12 +1,13 @@
 // Writes one reply. Three tasks run side by side: `pull` reads the source, `send` appends, and `watch` renews.
 
 import { Backlog } from "./backlog.js"
-import { hasCode, HeadwaterError, invalidArgument, Refusal } from "./errors.js"
+import { hasCode, HeadwaterError, invalidArgument, NotRouted, Refusal } from "./errors.js"
 import type { Http, Sender } from "./http.js"
 import { streamPath } from "./names.js"
 import { append, close, closeReason, create, encode, head, producerHeaders, randomId, RENEW } from "./protocol.js"
 import type { Encoded, Ending, Reason, StreamOptions } from "./protocol.js"
 import type { Patience } from "./retry.js"
+import { abortError } from "./signals.js"
 import { now, sleep } from "./time.js"
 
 /** Returns the messages of a reply, which are JSON values. The signal is aborted if the reply ends before they do. */
@@ -122,7 +123,7 @@ class Writer {
     try {
       const end = await Promise.race([this.#send(), this.#watch()])
       if (typeof end === "string") {
-        this.#abort(new DOMException(`the reply has ended as ${end}`, "AbortError"))
+        this.#abort(abortError(`the reply has ended as ${end}`))
         return end
       }
       // A renewal must not mistake this close for another's.
@@ -213,11 +214,12 @@ class Writer {
       const path = this.#path + RENEW
       await this.#sender.gather?.(this.#path, this.#renewInterval)
       try {
-        await this.#sender.send({ ...extras, action: `renew ${this.#path}`, method: "POST", path })
+        await this.#sender.send({ ...extras, action: `renew ${this.#path}`, method: "POST", path, mayLackRoute: true })
         return undefined
       } catch (error) {
-        if (!mayLackRenew(error)) return reasonOfRefusal(error, "stopped")
-        this.#canRenew = false
+        // After a proxy's 404, HEAD waits for the server if that is restarting, and renewals then go on.
+        if (mayLackRenew(error)) this.#canRenew = false
+        else if (!(error instanceof NotRouted)) return reasonOfRefusal(error, "stopped")
       }
     }
     return closeReason(await head(this.#http, this.#path, extras), "stopped")
