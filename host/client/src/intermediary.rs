@@ -1,6 +1,6 @@
 //! Recognizes responses that come from a proxy, gateway or web server instead of a node.
 
-use crate::protocol::{NEXT_OFFSET, OWNER};
+use crate::protocol::{NEXT_OFFSET, OWNER, REQUEST_ID};
 use crate::response::{ErrorBody, Response};
 use http::{HeaderMap, StatusCode, header};
 use parking_lot::Mutex;
@@ -39,12 +39,14 @@ fn has_mark(response: &Response) -> bool {
 
 /// Whether an error has the form of a node's.
 fn is_problem(response: &Response) -> bool {
-    let content_type = response.header(&header::CONTENT_TYPE).unwrap_or_default();
-    if !content_type.starts_with("application/problem+json") {
-        return false;
+    // The response to `HEAD` has no content type either.
+    if response.body.is_empty() {
+        let headers = &response.headers;
+        return headers.contains_key(REQUEST_ID) && headers.contains_key("cross-origin-resource-policy");
     }
-    response.body.is_empty()
-        || serde_json::from_slice(&response.body).is_ok_and(|problem: ErrorBody| problem.code.is_some())
+    let content_type = response.header(&header::CONTENT_TYPE).unwrap_or_default();
+    content_type.starts_with("application/problem+json")
+        && serde_json::from_slice(&response.body).is_ok_and(|problem: ErrorBody| problem.code.is_some())
 }
 
 /// Whether a status means that a gateway gave up on the request. Cloudflare uses 520 to 524.

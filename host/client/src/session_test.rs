@@ -37,7 +37,7 @@ async fn a_proxys_404_is_an_outage_once_the_address_is_known() {
         format!("{STORED}\r\ncontent-type: text/plain\r\naccess-control-expose-headers: a, headwater-owner");
     let proxy = "404 Not Found";
     let data = format!("{STORED}\r\n\r\nx");
-    let missing = "404 Not Found\r\ncontent-type: application/problem+json";
+    let missing = "404 Not Found\r\nx-request-id: 1\r\ncross-origin-resource-policy: cross-origin";
     let network = Network::new();
     network.serve("a", &[proxy, &node, proxy, &node, proxy, &data, proxy, missing]).await;
     let stream = stream(network.client());

@@ -50,9 +50,12 @@ def has_mark(response: httpx.Response) -> bool:
 
 def is_problem(response: httpx.Response) -> bool:
     """Whether an error has the form of a node's."""
+    # The response to HEAD has no content type either.
+    if not response.content:
+        return "X-Request-Id" in response.headers and "Cross-Origin-Resource-Policy" in response.headers
     if not response.headers.get("Content-Type", "").startswith("application/problem+json"):
         return False
-    return not response.content or isinstance(problem(response).get("code"), str)
+    return isinstance(problem(response).get("code"), str)
 
 
 def not_routed(action: str) -> HeadwaterError:

@@ -39,7 +39,8 @@ export class Refusal extends HeadwaterError {
 /** A proxy's 404 in place of a node's response, as during a restart. It says nothing about the stream. */
 export class NotRouted extends HeadwaterError {
   constructor(action: string) {
-    const problem = "a proxy responded with 404 in place of Headwater. Check that the server runs, and the proxy's routes"
+    const problem =
+      "a proxy responded with 404 in place of Headwater. Check that the server runs, and the proxy's routes"
     super("http-404", `cannot ${action}: ${problem}`, { status: 404 })
   }
 }

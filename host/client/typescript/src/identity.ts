@@ -10,8 +10,10 @@ function hasMark(headers: Headers): boolean {
 
 /** Whether an error has the form of a node's. */
 function isProblem(headers: Headers, body: string): boolean {
+  // The response to HEAD has no content type either.
+  if (body === "") return headers.has("x-request-id") && headers.has("cross-origin-resource-policy")
   if (!headers.get("content-type")?.startsWith("application/problem+json")) return false
-  return body === "" || typeof (Object(parseJson(body)) as { code?: unknown }).code === "string"
+  return typeof (Object(parseJson(body)) as { code?: unknown }).code === "string"
 }
 
 /** A signed URL stays the same server's when its signature changes. */

@@ -15,9 +15,9 @@ export function abort(controller: AbortController, reason: unknown): void {
 }
 
 /** Only for a signal that is aborted. */
-export function abortReason(signal: AbortSignal): unknown {
-  if (signal.reason !== undefined) return signal.reason
-  return reasons.get(signal) ?? abortError("the operation was aborted")
+export function abortReason(signal: AbortSignal | undefined): unknown {
+  if (signal?.reason !== undefined) return signal.reason
+  return (signal && reasons.get(signal)) ?? abortError("the operation was aborted")
 }
 
 export function throwIfAborted(signal: AbortSignal | undefined): void {

@@ -43,7 +43,7 @@ export function startTimeout(seconds: number, callback: () => void): () => void 
 export function abortable<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
   return new Promise((resolve, reject) => {
     function abort() {
-      reject(abortReason(signal as AbortSignal) as Error)
+      reject(abortReason(signal) as Error)
     }
     if (signal?.aborted) abort()
     signal?.addEventListener("abort", abort)
