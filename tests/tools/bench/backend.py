@@ -1,4 +1,4 @@
-"""The `write` role of backend.mjs, with our Python client or redis-py."""
+"""The `write` role of backend.mjs, with our Python client or redis-py. The event loop's name comes first."""
 
 import asyncio
 import json
@@ -7,11 +7,12 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Sequence
 from statistics import mean
 
+import uvloop
 from headwater_client import AsyncHeadwater
 from redis.asyncio import Redis
 
-URL = sys.argv[2]
-REPLIES, RATE, WARM_UP, SECONDS = map(int, sys.argv[3:])
+URL = sys.argv[3]
+REPLIES, RATE, WARM_UP, SECONDS = map(int, sys.argv[4:])
 LAG_INTERVAL = 0.01
 
 
@@ -92,4 +93,7 @@ async def main() -> None:
 
 
 if __name__ == "__main__":
-    asyncio.run(main())
+    if sys.argv[1] == "uvloop":
+        uvloop.run(main())
+    else:
+        asyncio.run(main())

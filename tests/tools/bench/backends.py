@@ -11,11 +11,16 @@ from servers import DIES_WITH_PARENT, LOOPBACK, Testbed, cpu_seconds, free_port
 from settings import HERE, LabelledRow, Row, Settings, medians, show
 
 NODE = ["node", HERE / "backend.mjs"]
-WRITERS = {"typescript": NODE, "python": [*PYTHON, HERE / "backend.py"]}
+WRITERS = {
+    "typescript": NODE,
+    "python": [*PYTHON, HERE / "backend.py", "asyncio"],
+    "python-uvloop": [*PYTHON, HERE / "backend.py", "uvloop"],
+}
 TOKENS_PER_SECOND = 50
 LIMITS = {
     "typescript": {"writer_ratio": 2.0, "total_ratio": 1.0, "added_ms": 30.0},
     "python": {"writer_ratio": 1.25, "added_ms": 30.0},
+    "python-uvloop": {"writer_ratio": 1.25, "added_ms": 30.0},
 }
 CAPACITY_DELAY_MS = 100
 CAPACITY_STEPS = (50, 100, 150, 200, 250, 300, 400, 500, 600, 700, 800, 1000, 1200, 1500, 2000)
@@ -93,12 +98,17 @@ async def on_redis(language: str, load: Load) -> Row:
         return await measure(testbed, writer, read_url, {"server": server.process.pid, "relay": relay.process.pid}, load)
 
 
+def backends(settings: Settings) -> list[str]:
+    """Python runs on both event loops."""
+    return [name for name in WRITERS if name.partition("-")[0] in languages(settings)]
+
+
 def load_of(settings: Settings, replies: int, seconds: int) -> Load:
     return Load(replies, TOKENS_PER_SECOND, 1 if settings.quick else 3, settings.seconds or seconds)
 
 
 async def beside_redis(settings: Settings) -> AsyncIterator[LabelledRow]:
-    for language in languages(settings):
+    for language in backends(settings):
         for replies in settings.only or (5, 20, 100):
             load = load_of(settings, replies, 6)
             runs: dict[str, list[Row]] = {"headwater": [], "redis": []}
@@ -117,7 +127,7 @@ async def beside_redis(settings: Settings) -> AsyncIterator[LabelledRow]:
 
 async def capacity(settings: Settings) -> AsyncIterator[LabelledRow]:
     """Bisects for the most replies whose median delay is within the limit."""
-    for language in languages(settings):
+    for language in backends(settings):
         steps = sorted(settings.only or CAPACITY_STEPS)
         best: Row = {"replies": 0}
         while steps:
