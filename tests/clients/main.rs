@@ -14,6 +14,7 @@ mod common;
 mod copy;
 mod cors;
 mod dashboard;
+mod deployed;
 mod ecosystem;
 mod events;
 mod examples;

@@ -3,10 +3,11 @@
 use anyhow::{Result, ensure};
 use std::process::Command;
 
-/// Runs a file of tests, or one test in it. They start their own servers.
+/// Runs pytest with these words as arguments. The tests start their own servers.
 fn pytest(tests: &str) -> Result<()> {
     let status = Command::new(headwater_harness::tools::python()?)
-        .args(["-B", "-m", "pytest", tests, concat!("--binary=", env!("CARGO_BIN_EXE_headwater"))])
+        .args(["-B", "-m", "pytest", concat!("--binary=", env!("CARGO_BIN_EXE_headwater"))])
+        .args(tests.split(' '))
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/python_client"))
         .status()?;
     ensure!(status.success(), "pytest {tests}: {status}");
@@ -49,12 +50,23 @@ fn the_connections_of_batches() -> Result<()> {
 }
 
 #[test]
+fn batches_on_uvloop() -> Result<()> {
+    pytest("--uvloop test_contract.py test_sender.py test_direct.py test_batches.py")
+}
+
+#[test]
+#[ignore = "long"]
+fn everything_on_uvloop() -> Result<()> {
+    pytest("--uvloop")
+}
+
+#[test]
 fn cancelled_writes() -> Result<()> {
     pytest("test_cancel.py")
 }
 
 #[test]
-fn works_beside_gevent_celery_and_log_handlers() -> Result<()> {
+fn works_beside_gevent_celery_opentelemetry_and_log_handlers() -> Result<()> {
     pytest("test_frameworks.py")
 }
 

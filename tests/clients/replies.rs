@@ -7,7 +7,7 @@ use headwater_harness::{ports, run, tools};
 use std::path::Path;
 
 /// Runs a script, which prints a line for each step and `"passed"` at its end.
-async fn check(script: &str, extra: &[&str]) -> Result<()> {
+pub async fn check(script: &str, extra: &[&str]) -> Result<()> {
     let directory = tempfile::tempdir()?;
     let path = directory.path().to_str().context("invalid path")?;
     let server_port = ports::reserve().to_string();
@@ -26,7 +26,7 @@ async fn check(script: &str, extra: &[&str]) -> Result<()> {
 }
 
 /// Runs a script that also drives the Python client.
-async fn check_both_clients(script: &str, extra: &[&str]) -> Result<()> {
+pub async fn check_both_clients(script: &str, extra: &[&str]) -> Result<()> {
     let python = tools::python()?;
     let python = python.to_str().context("invalid path")?;
     check(script, &[&[python], extra].concat()).await
@@ -60,6 +60,11 @@ fn the_client_batches_and_falls_back() {
 #[test]
 fn batches_survive_proxies_and_freezes() {
     run(check("replies/batches.js", &[]));
+}
+
+#[test]
+fn the_client_works_in_react_native_on_a_slow_loop_and_with_tracing() {
+    run(check("replies/surroundings.js", &[]));
 }
 
 #[test]

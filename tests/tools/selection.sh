@@ -21,6 +21,7 @@ declare -A USES=(
     [postgresql]='Postgres::|"wal-postgres"'
     ["minio curl"]='Minio::|Store::S3|StoreProxy::'
     [helm]='tools::helm'
+    ["traefik python-packages node-packages"]='tools::traefik'
 )
 
 # Prints the package, the name and the main file of each test target that `cargo test` leaves out.

@@ -10,14 +10,15 @@ declare -A TOOL_GROUPS=(
     [build]="cc clippy cargo-nextest"
     [tests]="wasm32-unknown-unknown clang wasm-ld chromium curl npm openssl systemd-analyze python3 python-packages
         node-packages client-packages chat-packages typescript-packages azurite nginx promtool postgresql minio helm
-        overload"
+        traefik overload"
     [linters]="python-linters bench-packages npm javascript-linters dashboard-packages client-packages chat-packages
         typescript-packages actionlint lychee"
     [network]="ip nft bench-packages"
     [overload]="ip bench-packages"
     [kubernetes]="python3 openssl helm etcd kubectl kube-apiserver"
     [arm]="python3 npm aarch64-unknown-linux-gnu aarch64-linux-gnu-g++ qemu-aarch64"
-    [long]="build tests network kubernetes arm pgo dh npm-tools c++ schemathesis cargo-deny aarch64-apple-darwin"
+    [long]="build tests network kubernetes arm pgo dh npm-tools next-packages c++ schemathesis cargo-deny
+        aarch64-apple-darwin"
     [backends]="bench-packages npm client-packages curl minio redis-server redis-packages"
     [bench]="network backends wrk openssl postgresql electric valgrind"
     [training]="bench-packages npm client-packages curl wrk openssl minio postgresql"
@@ -37,6 +38,7 @@ declare -A NPM_PROJECTS=(
     [chat-packages]=docs/examples/chat
     [typescript-packages]=host/cli/typescript
     [npm-tools]=tests/tools/npm-tools
+    [next-packages]=tests/tools/next
     [redis-packages]=tests/tools/bench
     [dashboard-packages]=host/admin/dashboard
 )
@@ -45,6 +47,7 @@ declare -A CONDA_PACKAGES=(
     [minio]=minio-server=2025.01.20.14.49.07
     [llvm-profdata]=llvm-tools=22.1.2
     [helm]=kubernetes-helm=4.2.0
+    [traefik]=traefik=3.7.1
     [actionlint]=actionlint=1.7.12
     [lychee]=lychee=0.23.0
     [etcd]=etcd=3.4.16

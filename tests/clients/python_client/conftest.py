@@ -17,6 +17,7 @@ from servers import TOKEN, Cluster, dev_cluster
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--binary", type=Path, help="a test build of the server")
+    parser.addoption("--uvloop", action="store_true", help="run the asynchronous tests on uvloop")
 
 
 @pytest.fixture(autouse=True)
@@ -27,8 +28,8 @@ def patient_cleanup(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
+def anyio_backend(request: pytest.FixtureRequest) -> tuple[str, dict[str, bool]]:
+    return "asyncio", {"use_uvloop": request.config.getoption("uvloop")}
 
 
 @pytest.fixture(scope="session")

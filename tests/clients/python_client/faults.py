@@ -15,6 +15,8 @@ Fault = Callable[[httpx.Request], Awaitable[httpx.Response]]
 PATIENCE = 120
 # Longer than any stall of the machine.
 NEVER = 3600
+# The timers of uvloop ignore a patched `loop.time`.
+MOVES_THE_CLOCK = pytest.mark.parametrize("anyio_backend", ["asyncio"])
 
 
 class Network(httpx.AsyncHTTPTransport):

@@ -1,8 +1,8 @@
-"""The cases that the TypeScript client runs too. See ../contract/README.md."""
+"""The cases that the TypeScript and Rust clients run too. See ../contract/README.md."""
 
 import asyncio
 import json
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable
 from typing import Any
 
 import httpx
@@ -29,6 +29,7 @@ class Script:
         self.case = case
         self.expected = [exchange["request"] for exchange in case["exchanges"]]
         self.seen: list[dict[str, Any]] = []
+        self.clock = 0.0
         self._exchanges = iter(case["exchanges"])
         self._tokens: list[str] = list(case.get("tokens", []))
         self._source_ended = asyncio.Event()
@@ -43,7 +44,7 @@ class Script:
             raise httpx.ReadError("the response was lost")
         if response.get("after_source"):
             await self._source_ended.wait()
-        return httpx.Response(response["status"], headers=response.get("headers"), json=response.get("json"))
+        return httpx.Response(response["status"], headers=response.get("headers"), content=body_of(response))
 
     async def source(self) -> AsyncIterator[int]:
         try:
@@ -63,20 +64,43 @@ class Script:
             await asyncio.sleep(NEVER)
         return self._tokens.pop(0)
 
-    async def outcome(self, streams: AsyncHeadwater) -> dict[str, Any]:
+    def monotonic(self) -> float:
+        """The sender's clock moves only when a round says so."""
+        return self.clock
+
+    async def play(self, streams: AsyncHeadwater) -> None:
         call = self.case["call"]
-        try:
-            if call == "write":
-                result = await streams.write("/a", self.source(), close_after=1)
-            else:
-                result = await getattr(streams, call)("/a", *([1] if call == "append" else []))
-        except SourceError:
-            return {"source_error": True}
-        except HeadwaterError as error:
-            if "status" in self.case["outcome"]:
-                return {"code": error.code, "status": error.status}
-            return {"code": error.code}
-        return {"reason": result.reason} if result else {}
+        if self.case.get("creates_first"):
+            await streams.create("/a")
+        if call == "batch":
+            for each in self.case["rounds"]:
+                self.clock += each.get("after", 0)
+                errors = each.get("errors", {})
+                await asyncio.gather(
+                    *(check(streams.append(name, 1), errors.get(name, {})) for name in each["streams"])
+                )
+        elif call == "write":
+            await check(streams.write("/a", self.source(), close_after=1), self.case["outcome"])
+        else:
+            await check(getattr(streams, call)("/a", *([1] if call == "append" else [])), self.case["outcome"])
+
+
+async def check(call: Awaitable[Any], expected: dict[str, Any]) -> None:
+    outcome: dict[str, Any]
+    try:
+        result = await call
+        outcome = {"reason": result.reason} if result else {}
+    except SourceError:
+        outcome = {"source_error": True}
+    except HeadwaterError as error:
+        outcome = {"code": error.code, "status": error.status} if "status" in expected else {"code": error.code}
+    assert outcome == expected
+
+
+def body_of(response: dict[str, Any]) -> str:
+    if "results" in response:
+        return "".join(json.dumps(result) + "\n" for result in response["results"])
+    return json.dumps(response["json"]) if "json" in response else str(response.get("text", ""))
 
 
 def describe(request: httpx.Request, expected: dict[str, Any]) -> dict[str, Any]:
@@ -84,14 +108,20 @@ def describe(request: httpx.Request, expected: dict[str, Any]) -> dict[str, Any]
     seen: dict[str, Any] = {"line": f"{request.method} {request.url}"}
     if "body" in expected:
         seen["body"] = request.content.decode()
+    if "streams" in expected:
+        seen["streams"] = [json.loads(entry)["stream"] for entry in request.content.splitlines()]
     if "headers" in expected:
         seen["headers"] = {name: request.headers.get(name) for name in expected["headers"]}
     return seen
 
 
 @pytest.mark.parametrize("case", CASES, ids=[case["name"] for case in CASES])
-async def test_contract(case: dict[str, Any]) -> None:
+async def test_contract(
+    case: dict[str, Any], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
     script = Script(case)
+    monkeypatch.setattr("headwater_client._sender.time", script)
+    monkeypatch.setattr("headwater_client._sender._SLOW_SECONDS", NEVER)
     options = {"timeout": NEVER, "retry_for": NEVER} | case.get("options", {})
     token = script.token if "tokens" in case else None
     async with (
@@ -99,5 +129,7 @@ async def test_contract(case: dict[str, Any]) -> None:
         httpx.AsyncClient(transport=httpx.MockTransport(script.respond)) as http,
         AsyncHeadwater(["http://one.test", "http://two.test"], token=token, http=http, **options) as streams,
     ):
-        assert await script.outcome(streams) == case["outcome"]
+        await script.play(streams)
     assert script.seen == script.expected
+    for part, message in zip(case.get("warnings", []), caplog.messages, strict=True):
+        assert part in message

@@ -1,18 +1,21 @@
-"""The connections that carry batches without httpx, against a server that sends scripted bytes."""
+"""The connections that carry batches and appends without httpx, against a server that sends scripted bytes."""
 
 import asyncio
 import os
 import re
+import socket
 import ssl
 import subprocess
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, closing, suppress
+from collections import deque
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from pathlib import Path
 
+import httpx
 import pytest
-from headwater_client import AsyncHeadwater
+from headwater_client import AsyncHeadwater, HeadwaterError
 
-from faults import NEVER, PATIENCE, fails_with
+from faults import MOVES_THE_CLOCK, NEVER, PATIENCE, fails_with
 
 pytestmark = pytest.mark.anyio
 
@@ -28,15 +31,16 @@ class Server:
         self.response = response
         self.closes = closes
         self.singles = 0
+        self.direct_singles = 0
         self.batches: list[bytes] = []
         self.batch_connections: set[asyncio.StreamWriter] = set()
 
     @asynccontextmanager
     async def listening(self, tls: ssl.SSLContext | None = None) -> AsyncIterator[str]:
-        async with asyncio.timeout(PATIENCE), await asyncio.start_server(self._serve, "127.0.0.1", ssl=tls) as server:
+        async with asyncio.timeout(PATIENCE), await asyncio.start_server(self.serve, "127.0.0.1", ssl=tls) as server:
             yield f"{'https' if tls else 'http'}://127.0.0.1:{server.sockets[0].getsockname()[1]}"
 
-    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with closing(writer), suppress(asyncio.IncompleteReadError, ConnectionError):
             while not (self.closes and writer in self.batch_connections):
                 head = await reader.readuntil(b"\r\n\r\n")
@@ -47,6 +51,7 @@ class Server:
                     writer.write(self.response)
                 else:
                     self.singles += 1
+                    self.direct_singles += b"User-Agent: headwater-client" in head
                     writer.write(b"HTTP/1.1 204 No Content\r\n\r\n")
 
 
@@ -116,3 +121,95 @@ async def test_the_certificate_is_verified(monkeypatch: pytest.MonkeyPatch, tmp_
         monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "cert"))
         await send_two_batches(url)
     assert (len(server.batches), len(server.batch_connections), server.singles) == (2, 1, 0)
+
+
+async def test_a_lone_append_bypasses_httpx_unless_batches_are_off() -> None:
+    server = Server(WHOLE)
+    async with server.listening() as url:
+        for delay in (0, None):
+            async with AsyncHeadwater(url, timeout=NEVER, batch_delay=delay) as streams:
+                await streams.append("/a", 1)
+    assert (server.singles, server.direct_singles) == (2, 1)
+
+
+async def test_httpx_takes_over_after_an_unexpected_error(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    def refuse(*arguments: object) -> None:
+        raise TypeError("unexpected keyword")
+
+    monkeypatch.setattr("headwater_client._direct.Direct._connect", refuse)
+    server = Server(WHOLE)
+    async with server.listening() as url, AsyncHeadwater(url, timeout=NEVER, retry_for=0) as streams:
+        await streams.append("/a", 1)
+        await streams.append("/a", 2)
+        await asyncio.gather(streams.append("/a", 3), streams.append("/b", 3))
+    assert (server.singles, len(server.batches)) == (2, 1)
+    [warning] = caplog.messages
+    assert warning.endswith("TypeError: unexpected keyword")
+
+
+@contextmanager
+def dead_node(host: str = "127.0.0.1", port: int = 0) -> Iterator[str]:
+    """Linux drops the handshakes of a listener whose queue is full."""
+    with socket.create_server((host, port), backlog=0) as listener, socket.create_connection(listener.getsockname()):
+        yield f"http://{host}:{listener.getsockname()[1]}"
+
+
+async def test_each_address_of_a_host_is_tried(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def resolve(host: str, port: int) -> deque[str]:
+        # These hang, refuse and accept.
+        return deque(["127.0.0.2", "127.0.0.3", "127.0.0.1"])
+
+    monkeypatch.setattr("headwater_client._direct._resolve", resolve)
+    monkeypatch.setattr("headwater_client._connection._CONNECT_TIMEOUT", NEVER)
+    server = Server(WHOLE)
+    async with server.listening() as url:
+        with dead_node("127.0.0.2", httpx.URL(url).port or 0):
+            await send_two_batches(url.replace("127.0.0.1", "localhost"))
+    assert (len(server.batches), server.singles) == (2, 0)
+
+
+@pytest.mark.parametrize("delay", [0, None], ids=["direct", "httpx"])
+async def test_a_dead_node_is_left_after_one_connect_timeout(
+    monkeypatch: pytest.MonkeyPatch, delay: float | None
+) -> None:
+    monkeypatch.setattr("headwater_client._connection._CONNECT_TIMEOUT", 0.05)
+    retried: list[HeadwaterError] = []
+    async with Server(WHOLE).listening() as url:
+        with dead_node() as dead:
+            async with AsyncHeadwater(
+                [dead, url], timeout=NEVER, on_retry=retried.append, batch_delay=delay
+            ) as streams:
+                await streams.append("/a", 1)
+    assert [error.code for error in retried] == ["unreachable"]
+
+
+@pytest.mark.parametrize("delay", [0, None], ids=["direct", "httpx"])
+@MOVES_THE_CLOCK
+async def test_a_slow_event_loop_causes_no_timeout(monkeypatch: pytest.MonkeyPatch, delay: float | None) -> None:
+    """Each turn seems to take 2 s. The server shares the loop, so the machine's speed does not matter."""
+    monkeypatch.setattr("headwater_client._sender._SLOW_SECONDS", 0.5)
+    loop = asyncio.get_running_loop()
+    clock = loop.time
+    turns = 0
+
+    async def count_turns() -> None:
+        nonlocal turns
+        while True:
+            turns += 1
+            await asyncio.sleep(0)
+
+    server = Server(WHOLE)
+    async with (
+        await asyncio.start_server(server.serve, "127.0.0.1") as listener,
+        AsyncHeadwater(
+            f"http://127.0.0.1:{listener.sockets[0].getsockname()[1]}", retry_for=0, batch_delay=delay
+        ) as streams,
+    ):
+        counter = asyncio.create_task(count_turns())
+        monkeypatch.setattr(loop, "time", lambda: clock() + 2 * turns)
+        await asyncio.gather(streams.append("/a", 1), streams.append("/b", 1))
+        await streams.append("/a", 2)
+        counter.cancel()
+    assert (len(server.batches), server.singles) == ((0, 3) if delay is None else (1, 1))

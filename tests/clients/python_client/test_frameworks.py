@@ -1,4 +1,4 @@
-"""The client beside gevent, Django, Celery and log handlers. Each changes a whole process, so these are scripts."""
+"""The client beside gevent, Django, Celery, OpenTelemetry and log handlers. Each changes a whole process."""
 
 import os
 import subprocess
@@ -101,12 +101,62 @@ for serializer in ["json", "pickle"]:
     assert message.startswith("cannot read")
 """
 
+TRACED = """
+import sys, time
+from opentelemetry.instrumentation.httpx import HTTPXClientInstrumentor
+from opentelemetry.sdk.trace import SpanProcessor, TracerProvider
+from headwater_client import Headwater
 
-def run(script: str, url: str, *arguments: str) -> None:
+url, token, name, delay = sys.argv[1:]
+spans = []
+
+class Recorder(SpanProcessor):
+    def on_end(self, span):
+        spans.append(span.name)
+
+provider = TracerProvider()
+provider.add_span_processor(Recorder())
+HTTPXClientInstrumentor().instrument(tracer_provider=provider)
+
+def tokens():
+    for number in range(300):
+        yield number
+        time.sleep(0.01)
+
+with Headwater(url, token=token, batch_delay=eval(delay)) as streams:
+    streams.write(name, tokens())
+    assert streams.history(name).messages == list(range(300))
+print(*spans)
+"""
+
+LOGGED_FALLBACK = """
+import logging, sys, threading
+from headwater_client import Headwater, _direct
+
+url, token, name = sys.argv[1:]
+streams = Headwater(url, token=token)
+streams.create(name)
+logged = threading.Event()
+
+class Handler(logging.Handler):
+    def emit(self, record):
+        streams.append(name, record.levelname)
+        logged.set()
+
+logging.basicConfig(handlers=[Handler()])
+_direct.Direct.post = None
+streams.append(name, "message")
+logged.wait()
+assert sorted(streams.history(name).messages) == ["WARNING", "message"]
+"""
+
+
+def run(script: str, url: str, *arguments: str) -> str:
     environment = os.environ | {"PYTHONPATH": str(PACKAGE)}
     command = [sys.executable, "-B", "-c", script, url, TOKEN, *arguments]
     ended = subprocess.run(command, env=environment, timeout=PATIENCE, capture_output=True, text=True, check=False)
     assert (ended.returncode, ended.stderr) == (0, ""), ended.stderr
+    return ended.stdout
 
 
 def test_django_queries_work_under_gevent(url: str, name: str) -> None:
@@ -120,3 +170,18 @@ def test_a_log_handler_stores_one_message_for_a_line(url: str, name: str, level:
 
 def test_an_error_passes_through_the_results_of_celery(url: str, name: str) -> None:
     run(CELERY, url, name)
+
+
+def test_a_log_handler_may_append_the_clients_own_warning(url: str, name: str) -> None:
+    run(LOGGED_FALLBACK, url, name)
+
+
+def test_appends_make_no_spans(url: str, name: str) -> None:
+    spans = run(TRACED, url, name, "0.02").split()
+    assert "PUT" in spans
+    assert len(spans) < 30
+
+
+def test_a_variable_excludes_the_appends_of_httpx(url: str, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("OTEL_PYTHON_HTTPX_EXCLUDED_URLS", url)
+    assert run(TRACED, url, name, "None").split() == []

@@ -31,6 +31,36 @@ def test_the_guide(url: str) -> None:
     assert output == "Every\nreply\nends,\nand\nsays\nhow\nstopped\n"
 
 
+def test_a_stop_reaches_a_model_on_a_thread(url: str, name: str) -> None:
+    driver = f"""
+import itertools, time
+from headwater_client import AsyncHeadwater
+
+ended = threading.Event()
+
+def generate(prompt):
+    try:
+        for number in itertools.count():
+            time.sleep(0.01)
+            yield number
+    finally:
+        ended.set()
+
+async def main():
+    async with AsyncHeadwater({url!r}, token={TOKEN!r}) as streams:
+        reply = streams.write({name!r}, tokens("prompt"))
+        async for number in streams.read({name!r}, wait_for={PATIENCE}):
+            if number == 3:
+                await streams.stop({name!r})
+        print((await reply).reason, await asyncio.to_thread(ended.wait, {PATIENCE}))
+
+asyncio.run(main())
+"""
+    last_line = "stopped.set()"
+    output = run_code(ROOT / "docs/clients.md", last_line, url, (last_line, last_line + driver))
+    assert output == "stopped True\n"
+
+
 def test_the_readme(url: str) -> None:
     edit = ('"http://127.0.0.1:4437"', f"{url!r}, token={TOKEN!r}")
     assert run_code(PACKAGE / "README.md", edit[0], url, edit) == "Hello, world"

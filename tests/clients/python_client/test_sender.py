@@ -11,7 +11,7 @@ import httpx
 import pytest
 from headwater_client import AsyncHeadwater, Headwater, HeadwaterError
 
-from faults import NEVER, PATIENCE, Fault, Model, fails_with, until
+from faults import MOVES_THE_CLOCK, NEVER, PATIENCE, Fault, Model, fails_with, until
 
 pytestmark = pytest.mark.anyio
 
@@ -142,6 +142,7 @@ async def test_only_the_middle_of_a_reply_is_gathered(server: Server) -> None:
     assert server.messages["/chat/b"] == [0, 1, 2, 3]
 
 
+@MOVES_THE_CLOCK
 async def test_messages_join_an_entry_until_it_is_sent(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     loop = asyncio.get_running_loop()
     clock = loop.time
@@ -261,13 +262,13 @@ async def test_an_entry_without_a_result_is_repeated(server: Server) -> None:
 async def test_a_result_counts_as_a_first_attempt(server: Server) -> None:
     server.results = {
         "/chat/a": {"status": 503, "problem": {"code": "unavailable"}},
-        "/chat/b": {"status": 403, "problem": {"code": "forbidden"}},
+        "/chat/b": {"status": 413, "problem": {"code": "too-large"}},
         "/chat/c": {"status": 429, "headers": {"retry-after": str(NEVER)}, "problem": {"code": "rate-limited"}},
     }
     retried: list[HeadwaterError] = []
     streams = server.client(["http://one.test", "http://two.test"], on_retry=retried.append)
     outcomes = await asyncio.gather(*(streams.append(name, 1) for name in NAMES), return_exceptions=True)
-    assert [getattr(outcome, "code", outcome) for outcome in outcomes] == [None, "forbidden", "rate-limited"]
+    assert [getattr(outcome, "code", outcome) for outcome in outcomes] == [None, "too-large", "rate-limited"]
     assert [error.code for error in retried] == ["unavailable"]
     assert [request.url for request in server.singles] == ["http://two.test/chat/a"]
 
@@ -278,7 +279,23 @@ async def test_a_proxy_may_route_a_stream_elsewhere(server: Server) -> None:
     await append_to_all(streams, 1)
     await append_to_all(streams, 2)
     assert server.messages == {name: [1, 2] for name in NAMES}
-    assert len(server.batches) == 1
+    assert [entry["stream"] for entry in entries(server.batches[1])] == ["b", "c"]
+
+
+async def test_an_unexpected_error_is_logged_once(
+    server: Server, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def fail(request: httpx.Request) -> httpx.Response:
+        raise LookupError("no such route")
+
+    monkeypatch.setattr("headwater_client._sender._MAX_PAUSE", 0)
+    server.route = fail
+    streams = server.client()
+    for number in range(3):
+        await append_to_all(streams, number)
+    assert len(server.batches) == 3
+    [warning] = caplog.messages
+    assert warning.endswith("LookupError: no such route")
 
 
 async def test_a_stalled_stream_holds_up_no_other(server: Server) -> None:
@@ -293,6 +310,7 @@ async def test_a_stalled_stream_holds_up_no_other(server: Server) -> None:
     assert server.messages["/chat/a"] == [0, 1, 2]
 
 
+@MOVES_THE_CLOCK
 async def test_a_slow_stream_is_kept_apart(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     loop = asyncio.get_running_loop()
     clock = loop.time
@@ -303,10 +321,9 @@ async def test_a_slow_stream_is_kept_apart(server: Server, monkeypatch: pytest.M
     monkeypatch.setattr(loop, "time", lambda: clock() + skipped)
     streams = server.client()
     calls = [asyncio.create_task(streams.append(name, 1)) for name in NAMES]
-    # The time of the batch runs out, and then that of the single request.
-    for _ in range(2):
-        await settle()
-        skipped += NEVER
+    await settle()
+    # The time of the batch runs out.
+    skipped += NEVER
     await settle()
     calls += [asyncio.create_task(streams.append(name, 2)) for name in NAMES]
     await settle()

@@ -1,7 +1,8 @@
-// The cases that the Python client runs too. See ../contract/README.md.
+// The cases that the Python and Rust clients run too. See ../contract/README.md.
 import assert from "node:assert/strict"
 import { readFileSync } from "node:fs"
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises"
+import { format } from "node:util"
 import { check, gate, Headwater, HeadwaterError, inRepository, pass } from "./common.js"
 
 const HOUR = 3600
@@ -12,6 +13,11 @@ const isRenewal = (line) => line.endsWith("/__ds/renew")
 function describe(line, { headers, body = "" }, expected) {
   const seen = { line }
   if ("body" in expected) seen.body = body
+  if ("streams" in expected)
+    seen.streams = body
+      .trimEnd()
+      .split("\n")
+      .map((entry) => JSON.parse(entry).stream)
   if ("headers" in expected) {
     seen.headers = Object.fromEntries(Object.keys(expected.headers).map((name) => [name, headers[name] ?? null]))
   }
@@ -28,19 +34,40 @@ async function outcomeOf(call, expected) {
   }
 }
 
-async function run({ call, options = {}, tokens, source: steps, exchanges, outcome }) {
+function bodyOf({ json, text, results }) {
+  return results?.map((result) => `${JSON.stringify(result)}\n`).join("") ?? text ?? JSON.stringify(json)
+}
+
+/** The client's clock moves only when a round says so. */
+async function runRounds(streams, rounds) {
+  let clock = performance.now()
+  performance.now = () => clock
+  for (const { after = 0, streams: names, errors = {} } of rounds) {
+    clock += 1000 * after
+    const expected = names.map((name) => errors[name] ?? {})
+    const outcomes = names.map((name, index) => outcomeOf(streams.append(name, 1), expected[index]))
+    assert.deepEqual(await Promise.all(outcomes), expected)
+    await nextTurn()
+  }
+  delete performance.now
+}
+
+async function run({ call, options = {}, tokens, source: steps, exchanges, outcome, warnings = [], ...more }) {
+  const logged = []
+  console.warn = (...parts) => logged.push(format(...parts))
   const expected = exchanges.map(({ request }) => request)
   const seen = []
   const sourceEnded = gate()
 
   async function fetch(url, init) {
     const line = `${init.method} ${url}`
-    if (isRenewal(line) && !expected.some((request) => isRenewal(request.line))) return new Response(null, { status: 204 })
+    if (isRenewal(line) && !expected.some((request) => isRenewal(request.line)))
+      return new Response(null, { status: 204 })
     const { request, response } = exchanges[seen.length] ?? { request: {}, response: { status: 400 } }
     seen.push(describe(line, init, request))
     if (response === "lost") throw new TypeError("the response was lost")
     if (response.after_source) await sourceEnded.then(nextTurn)
-    return new Response(JSON.stringify(response.json), response)
+    return new Response(bodyOf(response), response)
   }
 
   async function* source(signal) {
@@ -63,8 +90,12 @@ async function run({ call, options = {}, tokens, source: steps, exchanges, outco
     fetch,
   })
   const rest = { append: [1], write: [source, { closeAfter: 1 }] }[call] ?? []
-  assert.deepEqual(await outcomeOf(streams[call]("/a", ...rest), outcome), outcome)
+  if (more.creates_first) await streams.create("/a")
+  if (call === "batch") await runRounds(streams, more.rounds)
+  else assert.deepEqual(await outcomeOf(streams[call]("/a", ...rest), outcome), outcome)
   assert.deepEqual(seen, expected)
+  assert.equal(logged.length, warnings.length, String(logged))
+  warnings.forEach((part, index) => assert.ok(logged[index].includes(part), logged[index]))
 }
 
 for (const each of JSON.parse(readFileSync(inRepository("tests/clients/contract/cases.json")))) {

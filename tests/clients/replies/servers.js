@@ -24,6 +24,15 @@ export function start(program, args, { env, cwd = directory } = {}) {
   return child
 }
 
+/** Like `start`, for a server whose workers must be killed with it. */
+export function startGroup(program, args, { env } = {}) {
+  const stdio = ["pipe", "pipe", "inherit"]
+  // The pipe also closes if the script is killed.
+  const script = '"$@" </dev/null & read -r line; kill -s KILL 0'
+  const options = { cwd: directory, env: { ...process.env, ...env }, stdio, detached: true }
+  return spawn("sh", ["-c", script, "sh", program, ...args], options)
+}
+
 export async function kill(child) {
   assert.ok(child.kill("SIGKILL"), "the process has exited already")
   await once(child, "exit")

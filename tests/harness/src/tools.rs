@@ -33,6 +33,11 @@ pub fn helm() -> Result<PathBuf> {
     installed("helm/bin/helm")
 }
 
+/// Traefik.
+pub fn traefik() -> Result<PathBuf> {
+    installed("traefik/bin/traefik")
+}
+
 /// Schemathesis, which only `tests/run long api` needs.
 pub fn schemathesis() -> Result<PathBuf> {
     installed("schemathesis/bin/schemathesis").context("run `tests/run install schemathesis`")
