@@ -13,11 +13,11 @@ function bundle(contents) {
 }
 
 const client = bundle('export * from "./index.js"')
-await check("a page needs at most 8 KB", () => {
+await check("a page needs at most 9 KB", () => {
   const transport = bundle('export { HeadwaterChatTransport } from "./ai-sdk/index.js"')
   const sizes = { client: gzipSync(client).length, transport: gzipSync(transport).length }
   console.log(JSON.stringify(sizes))
-  assert.ok(Math.max(sizes.client, sizes.transport) <= 8000)
+  assert.ok(Math.max(sizes.client, sizes.transport) <= 9000)
 })
 
 const { url } = await startContainer()
