@@ -5,7 +5,7 @@ import { serve } from "@hono/node-server"
 import { serveStatic } from "@hono/node-server/serve-static"
 import { convertToModelMessages, streamText, type UIMessage } from "ai"
 import { buildSync } from "esbuild"
-import { Headwater } from "headwater-client"
+import { Headwater, HeadwaterError } from "headwater-client"
 import { createChatHandler } from "headwater-client/ai-sdk"
 import { Hono } from "hono"
 import { chatPrefix, loadChat, saveTurn } from "./history"
@@ -17,8 +17,11 @@ const options = { url: process.argv.length > 2 ? process.argv.slice(2) : DEV_NOD
 try {
   await new Headwater({ ...options, retryFor: 10 }).list("/chats/")[Symbol.asyncIterator]().next()
 } catch (error) {
-  console.error(`${String(error)}\nStart \`headwater dev\`, or name your nodes: npm start -- URL...`)
-  process.exit(1)
+  // The chat needs no listing, and this refusal shows that a node is running.
+  if (!(error instanceof HeadwaterError && error.code === "auth-disabled")) {
+    console.error(`${String(error)}\nStart \`headwater dev\`, or name your nodes: npm start -- URL...`)
+    process.exit(1)
+  }
 }
 
 const streams = new Headwater(options)

@@ -1,37 +1,36 @@
 // Shows a page the turns of other pages, one at a time and in the order of the record.
 
-import type { HeadwaterError } from "../errors.js"
+import { hasCode, type HeadwaterError } from "../errors.js"
 import { abortable, sleep } from "../time.js"
 import { unexpected, type Backend, type ChatCall } from "./backend.js"
-import { isHidden, readBatches, readReply } from "./reading.js"
+import { isHidden, onVisibilityChange, readBatches, readReply } from "./reading.js"
 import { asOpening } from "./replay.js"
 import type { Message, Part, RecordLink, Turn } from "./route.js"
 import { toStream, type Session } from "./session.js"
-import { answersLast, lacksReply, savedAnswer, withOpening } from "./subject.js"
+import { childOf, throwIfAborted } from "./signals.js"
+import { answersLast, findLast, lacksReply, savedAnswer, withOpening } from "./subject.js"
 import type { HeadwaterChatTransport } from "./transport.js"
-
-/** What `useChat` returns. */
-export interface FollowedChat<M> {
-  id: string
-  setMessages: (update: (messages: M[]) => M[]) => void
-  resumeStream: (options: { metadata: unknown }) => Promise<void>
-}
+import { viewOf, type AssignableChat, type FollowedChat, type View } from "./view.js"
 
 const QUERY = { follow: "1" }
 const FIRST_DELAY = 0.25
 const LONGEST_DELAY = 10
 
 /** Shows the questions of other pages and their answers, until the returned function is called. */
-export function followChat<M>(transport: HeadwaterChatTransport, chat: FollowedChat<M>): () => void {
-  const session = transport.session(chat.id)
+export function followChat<M>(
+  transport: HeadwaterChatTransport,
+  chat: FollowedChat<M> | AssignableChat<M>,
+): () => void {
+  const view = viewOf(chat as unknown as FollowedChat<Message>)
+  const session = transport.session(view.id)
   const following = new AbortController()
-  const follower = new Follower(transport.backend, session, chat as unknown as FollowedChat<Message>, following.signal)
+  const follower = new Follower(transport.backend, session, view, following.signal)
   function end() {
-    if (session.followed === follower.messages) session.followed = undefined
+    if (session.followed === view.get) session.followed = undefined
     following.abort()
   }
   session.attach(chat.resumeStream)
-  session.followed = follower.messages
+  session.followed = view.get
   follower.run().catch((error: unknown) => {
     if (!following.signal.aborted) console.error(error)
     end()
@@ -42,44 +41,63 @@ export function followChat<M>(transport: HeadwaterChatTransport, chat: FollowedC
 class Follower {
   readonly #backend: Backend
   readonly #session: Session
-  readonly #chat: FollowedChat<Message>
+  readonly #chat: View
   readonly #call: ChatCall & { abortSignal: AbortSignal }
   /** The turn that was current when the page was loaded. The page that sent it may be gone, so this runs its tools. */
   #resumed: number | undefined
 
-  constructor(backend: Backend, session: Session, chat: FollowedChat<Message>, abortSignal: AbortSignal) {
+  constructor(backend: Backend, session: Session, chat: View, abortSignal: AbortSignal) {
     this.#backend = backend
     this.#session = session
     this.#chat = chat
     this.#call = { chatId: chat.id, abortSignal }
   }
 
-  /** The `messages` of `useChat` are only those of one render. */
-  readonly messages = (): Message[] => {
-    let current: Message[] = []
-    this.#chat.setMessages((messages) => (current = messages))
-    return current
-  }
-
-  /** Ends only if it is aborted, or if the backend refuses it. */
+  /** Ends only if it is aborted, or if the handler does not let pages follow. A 403 may last only a while. */
   async run(): Promise<never> {
+    let isLate = false
     for (let delay = FIRST_DELAY; ; delay = Math.min(2 * delay, LONGEST_DELAY)) {
       try {
         const link = await this.#backend.ask<RecordLink>("GET", this.#call, QUERY)
         if (link?.current === undefined) throw unexpected()
-        this.#session.loaded ??= link.current
-        this.#resumed ??= isHidden() || this.#session.shown > 0 ? 0 : link.current
+        // After a failure, the current turn may have begun since the page was loaded.
+        if (!isLate) this.#noteLoad(link.current, link.current)
         for await (const turns of readBatches<Turn>(this.#backend, this.#call, QUERY, link, true)) {
+          if (this.#resumed === undefined) this.#noteLoad(this.#lastKnown(turns))
           for (const turn of turns) await this.#follow(turn)
           delay = FIRST_DELAY
         }
       } catch (error) {
-        this.#call.abortSignal.throwIfAborted()
-        if (/^http-40[03]$/.test((error as HeadwaterError).code)) throw error
+        throwIfAborted(this.#call.abortSignal)
+        if (hasCode(error, "http-400")) throw error
         this.#backend.options.onRetry?.(error as HeadwaterError)
       }
-      await sleep(delay, this.#call.abortSignal)
+      isLate = true
+      await this.#wait(delay)
     }
+  }
+
+  /** Notes once which turn the page has loaded, unless the application has told it, and which one it resumes. */
+  #noteLoad(loaded: number, current?: number): void {
+    this.#session.loaded ??= loaded
+    this.#resumed ??= isHidden() || this.#session.shown > 0 ? 0 : (current ?? this.#session.loaded)
+  }
+
+  /** Returns the number of the last turn whose question the page has, or 0. */
+  #lastKnown(turns: Turn[]): number {
+    const messages = this.#chat.get()
+    const known = turns.filter((turn) => turn.question && findLast(messages, turn.question))
+    return Math.max(0, ...known.map(({ number }) => number))
+  }
+
+  /** Ends early if the page sends a message or is shown, because its user is then about to need the other turns. */
+  async #wait(seconds: number): Promise<void> {
+    const waiting = childOf(this.#call.abortSignal)
+    this.#session.onSent = () => waiting.abort()
+    onVisibilityChange(() => waiting.abort(), waiting.signal)
+    await sleep(seconds, waiting.signal).catch(() => undefined)
+    waiting.abort()
+    throwIfAborted(this.#call.abortSignal)
   }
 
   /** Waits until the page is idle, unless it is past the turn. */
@@ -96,7 +114,7 @@ class Follower {
     if (!link) return
     const isLoaded = turn.number === this.#session.loaded
     if (isLoaded) {
-      const messages = this.messages()
+      const messages = this.#chat.get()
       // The application may have saved a few tokens that came after the stop, which no other page shows.
       const isStopped = link.reason === "stopped" && answersLast(turn, messages)
       if (!isStopped && !lacksReply(messages, turn, link.ended)) return
@@ -111,13 +129,13 @@ class Follower {
       // Without an opening, the application has not accepted the turn.
       if (!(opening || isLoaded) || !(await this.#isDue(turn))) return
 
-      let messages = this.messages()
+      let messages = this.#chat.get()
       const id = isLoaded ? savedAnswer(messages, turn) : undefined
       if (opening) {
         if (!isLoaded || !answersLast(turn, messages)) messages = withOpening(messages, opening)
         // The replay rebuilds the answer. SDK 6 would add to one that has an unfinished call.
         if (id !== undefined || turn.continues?.id === messages.at(-1)?.id) messages = messages.slice(0, -1)
-        this.#chat.setMessages(() => messages)
+        this.#chat.set(messages)
         this.#session.shown = turn.number
       }
       await this.#deliver(
@@ -133,8 +151,8 @@ class Follower {
     const delivery = this.#session.begin(reading.signal)
     delivery.signal.addEventListener("abort", () => reading.abort())
     // The SDK hands the stream back to `reconnectToStream`.
-    await this.#chat.resumeStream({ metadata: toStream(chunks, delivery) })
-    this.#chat.setMessages((messages) => this.#session.replayer.complete(messages))
+    await this.#chat.resume({ metadata: toStream(chunks, delivery) })
+    this.#chat.set(this.#session.replayer.complete(this.#chat.get()))
   }
 }
 

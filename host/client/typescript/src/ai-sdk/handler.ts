@@ -44,7 +44,7 @@ export function createChatHandler<M = any>(options: ChatHandlerOptions<M>): (req
     if (body.id !== undefined && body.id !== chatId) return refuse(400, "the id in the body must be that of the chat")
     const granted = await options.authorize(request, chatId)
     if (!granted) return refuse(403, "you have no access to this chat")
-    const record = new TurnRecord(options.streams, granted.endsWith("/") ? granted : `${granted}/`, options)
+    const record = new TurnRecord(options.streams, granted, options)
     if (isPost) return await send(options, record, { chatId, request, body }, query.get("subject"))
 
     const reply = query.get("reply") ?? undefined

@@ -6,6 +6,7 @@ import { readUrl } from "../reader.js"
 import { abortable } from "../time.js"
 import type { Backend, ChatCall } from "./backend.js"
 import type { Part, ReplyLink } from "./route.js"
+import { abortError, childOf, listen } from "./signals.js"
 
 /** Undefined in a worker, on a server and in React Native. */
 function page(): Document | undefined {
@@ -16,12 +17,9 @@ export function isHidden(): boolean {
   return page()?.visibilityState === "hidden"
 }
 
-/** Returns a controller that is also aborted by the signal. */
-export function childOf(signal: AbortSignal | undefined): AbortController {
-  const child = new AbortController()
-  if (signal?.aborted) child.abort(signal.reason)
-  signal?.addEventListener("abort", () => child.abort(signal.reason), { signal: child.signal })
-  return child
+/** Calls the listener whenever the page is hidden or shown, until the signal is aborted. */
+export function onVisibilityChange(listener: () => void, until: AbortSignal): void {
+  listen(page(), "visibilitychange", listener, until)
 }
 
 /** Yields the messages that arrive together. With `pauses`, it has no connection while the page is hidden. */
@@ -37,7 +35,7 @@ export async function* readBatches<T>(
   for (;;) {
     const connection = childOf(call.abortSignal)
     const { signal } = connection
-    if (pauses) page()?.addEventListener("visibilitychange", () => connection.abort(), { signal })
+    if (pauses) onVisibilityChange(() => connection.abort(), signal)
     try {
       if (pauses && isHidden()) await abortable(new Promise(() => undefined), signal)
       const reader = readUrl<T>(sign, { ...backend.options, offset, signal })
@@ -71,7 +69,7 @@ export async function* readReply(
   for (; !next.done; next = await batches.next()) yield* mergeDeltas(next.value)
   const reason = String(next.value)
   // The SDK then reports `isAbort` instead of an error, and sends no automatic follow-up.
-  if (reason === "stopped") throw new DOMException("The reply was stopped.", "AbortError")
+  if (reason === "stopped") throw abortError("The reply was stopped.")
   if (reason !== "completed") throw new HeadwaterError(reason, `The reply ended early: ${reason}.`)
 }
 

@@ -4,7 +4,7 @@
 // record therefore creates that reply if it is missing.
 
 import type { Headwater } from "../client.js"
-import { badResponse, hasCode } from "../errors.js"
+import { badResponse, hasCode, Refusal } from "../errors.js"
 import { streamPath } from "../names.js"
 import { closeReason, create, head, JSON_TYPE, randomId, type Reason, type StreamOptions } from "../protocol.js"
 import { CLOSE_AFTER } from "../writer.js"
@@ -19,6 +19,8 @@ const RECENT = 100
 const LONGEST_TIMER = 365 * 86400
 /** After an error, the SDK sends only the chunks that finish the message. */
 const FINAL_CHUNKS = 5
+/** A token may lack the permission, a node may have listing turned off, and a proxy may hide the route. */
+const NO_LISTING = [403, 404, 405, 501]
 
 /** Release 0.1.4 finds the latest reply in a listing, so the time comes first. */
 export const REPLY_ID = /^\d{15}-[\da-f]{32}$/
@@ -29,13 +31,34 @@ export function newReplyId(): string {
 
 export type ReplyState = Reason | "running" | "expired"
 
-async function unlessMissing<T>(request: Promise<T>): Promise<T | undefined> {
+export function recordName(prefix: string, generation: number): string {
+  return `${prefix}${NAME}-${String(generation)}`
+}
+
+export async function unlessMissing<T>(request: Promise<T>): Promise<T | undefined> {
   try {
     return await request
   } catch (error) {
     if (!hasCode(error, "not-found", "deleted")) throw error
     return undefined
   }
+}
+
+/** Returns the chat's replies, the latest first, or none without a listing. Only those of release 0.1.4 need one. */
+export async function listReplies(streams: Headwater, prefix: string): Promise<{ reply: string; reason?: Reason }[]> {
+  const depth = prefix.replace(/^\/?/, "/").split("/").length
+  const replies = []
+  try {
+    // Each id begins with a zero, which spares most of the application's own streams.
+    for await (const { name, reason } of streams.list(`${prefix}0`, { order: "desc" })) {
+      const segments = name.split("/")
+      const reply = segments.at(-1) ?? ""
+      if (segments.length === depth && REPLY_ID.test(reply)) replies.push({ reply, reason })
+    }
+  } catch (error) {
+    if (!(error instanceof Refusal && NO_LISTING.includes(error.status))) throw error
+  }
+  return replies
 }
 
 /** One request's view of the record, as of the last `read`. */
@@ -52,13 +75,13 @@ export class TurnRecord {
   #end: string | undefined
 
   constructor(streams: Headwater, prefix: string, { ttl, closeAfter = CLOSE_AFTER }: StreamOptions) {
-    this.prefix = prefix
+    this.prefix = prefix.endsWith("/") ? prefix : `${prefix}/`
     this.#streams = streams
     this.#replyOptions = { ttl, closeAfter }
   }
 
   get name(): string {
-    return `${this.prefix}${NAME}-${String(this.#generation)}`
+    return recordName(this.prefix, this.#generation)
   }
 
   async read(): Promise<void> {
@@ -101,12 +124,9 @@ export class TurnRecord {
 
   /** If this request has created the record, notes that the first reply needs no create any more. */
   async confirm(): Promise<void> {
-    if (this.#isCreator) await this.#note({ number: 0 })
-  }
-
-  async #note(entry: Partial<Turn>): Promise<void> {
+    if (!this.#isCreator) return
     try {
-      await this.#streams.append(this.name, entry)
+      await this.#streams.append(this.name, { number: 0 })
     } catch (error) {
       if (!hasCode(error, "not-found", "deleted", "closed")) throw error
     }
@@ -175,7 +195,12 @@ export class TurnRecord {
   /** Tells followers of an accepted turn, unless its reply has done so. */
   async announce(turn: Turn, opening: Opening): Promise<void> {
     const begun = await this.#begun([turn.reply])
-    if (begun.length === 0) await this.#note({ ...turn, opening, unconfirmed: undefined })
+    if (begun.length > 0) return
+    await this.read()
+    // If the chat was deleted, its messages must not reach a record that a tab has created since.
+    while (this.#end !== undefined && this.#turns.some(({ reply }) => reply === turn.reply)) {
+      if (await this.#appendAtEnd({ ...turn, opening, unconfirmed: undefined })) return
+    }
   }
 
   /** Returns the reply that a reload resumes. */
@@ -228,20 +253,8 @@ export class TurnRecord {
 
   /** The chats of release 0.1.4 have replies, but no record. */
   async #listed(): Promise<string[]> {
-    const depth = this.prefix.replace(/^\/?/, "/").split("/").length
-    const replies: string[] = []
-    try {
-      // Each id begins with a zero, which spares most of the application's own streams.
-      for await (const { name, reason } of this.#streams.list(`${this.prefix}0`, { order: "desc" })) {
-        const segments = name.split("/")
-        const reply = segments.at(-1) ?? ""
-        if (segments.length !== depth || !REPLY_ID.test(reply)) continue
-        if (replies.length === 0 || !reason) replies.unshift(reply)
-      }
-    } catch (error) {
-      // Only an application with such chats needs the permission.
-      if (!hasCode(error, "forbidden")) throw error
-    }
-    return replies
+    const replies = await listReplies(this.#streams, this.prefix)
+    const candidates = replies.filter(({ reason }, index) => index === 0 || !reason)
+    return candidates.map(({ reply }) => reply).reverse()
   }
 }

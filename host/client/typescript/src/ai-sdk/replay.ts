@@ -1,5 +1,6 @@
 // Rebuilds a message from chunks, because the SDK begins each resumed reply with an empty message.
 
+import { createsMessage } from "./message.js"
 import { OPENING, type Message, type Opening, type Part, type Turn } from "./route.js"
 import { findLast } from "./subject.js"
 
@@ -18,8 +19,16 @@ export class Replayer {
     id: string | undefined,
     runsTools: boolean,
   ): AsyncGenerator<Part, void> {
+    let isStarted = false
     for await (const chunk of chunks) {
       const opening = asOpening(chunk)
+      // A backend of release 0.1.5 may have stored content before the `start`, or several with different ids.
+      if (!isStarted && !opening && createsMessage(chunk)) {
+        isStarted = true
+        id ??= (chunk.messageId as string | undefined) ?? turn?.reply
+        if (chunk.type !== "start") yield { type: "start", messageId: id }
+      }
+
       if (opening) {
         const continued = turn?.continues && findLast(opening.messages, turn.continues.id)
         if (!continued) continue
@@ -29,7 +38,7 @@ export class Replayer {
       } else if (chunk.type === "tool-input-available" && !runsTools) {
         yield* this.#chunksOfCall({ ...chunk, state: "input-available", callProviderMetadata: chunk.providerMetadata })
       } else {
-        yield chunk.type === "start" ? { ...chunk, messageId: id ?? chunk.messageId } : chunk
+        yield chunk.type === "start" ? { ...chunk, messageId: id } : chunk
       }
     }
   }

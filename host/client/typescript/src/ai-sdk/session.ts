@@ -1,9 +1,9 @@
 // What a transport knows of one chat, and the replies that it is passing to the SDK.
 
 import { sleep } from "../time.js"
-import { childOf } from "./reading.js"
 import { Replayer } from "./replay.js"
 import type { Message, Part, ReplyLink } from "./route.js"
+import { childOf, throwIfAborted } from "./signals.js"
 
 export class Session {
   readonly replayer = new Replayer()
@@ -16,6 +16,8 @@ export class Session {
   sends = 0
   /** Returns the page's messages, while it follows the chat. */
   followed: (() => Message[]) | undefined
+  /** Called when the backend has accepted a message, so that a follower which it has refused asks again. */
+  onSent: (() => void) | undefined
   /** The last reply. A promise, so that a stop can wait for those that are still being started. */
   started: Promise<ReplyLink | undefined> | undefined
   readonly #deliveries = new Set<AbortController>()
@@ -37,7 +39,7 @@ export class Session {
 
   /** The page is busy until the returned controller is aborted. */
   begin(signal: AbortSignal | undefined): AbortController {
-    signal?.throwIfAborted()
+    throwIfAborted(signal)
     const delivery = childOf(signal)
     this.#deliveries.add(delivery)
     delivery.signal.addEventListener("abort", () => this.#deliveries.delete(delivery))
@@ -63,7 +65,7 @@ export function toStream(chunks: AsyncIterator<Part>, delivery: AbortController)
     async pull(controller) {
       try {
         const next = await chunks.next()
-        delivery.signal.throwIfAborted()
+        throwIfAborted(delivery.signal)
         if (!next.done) {
           controller.enqueue(next.value)
           return

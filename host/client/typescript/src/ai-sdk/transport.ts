@@ -25,6 +25,8 @@ export interface ChatTransportOptions<M = AnyMessage> extends BackendOptions<M> 
 export class HeadwaterChatTransport<M = AnyMessage> {
   /** Tells the SDK that a resumed reply starts at its beginning. */
   readonly resumeStreamIsReplay = true
+  /** @internal With a tag, Vue does not wrap this in a proxy, which could not reach the private fields. */
+  readonly [Symbol.toStringTag] = "HeadwaterChatTransport"
   readonly #options: ChatTransportOptions
   /** @internal */
   readonly backend: Backend
@@ -45,6 +47,7 @@ export class HeadwaterChatTransport<M = AnyMessage> {
     const delivery = session.begin(call.abortSignal)
     try {
       const link = await abortable(session.track(this.backend.send({ ...call, messages })), delivery.signal)
+      session.onSent?.()
       return toStream(this.#readOwn(session, { ...call, abortSignal: delivery.signal }, link), delivery)
     } catch (error) {
       delivery.abort()

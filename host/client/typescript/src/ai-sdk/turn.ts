@@ -1,9 +1,12 @@
 // Runs one turn on the backend: creates its reply, has the record admit it, and only then calls the application.
 
-import { abortable } from "../time.js"
+import { hasCode } from "../errors.js"
+import { startTimer } from "../time.js"
+import { asOneMessage } from "./message.js"
 import type { ChatHandlerOptions, ChatTurn } from "./options.js"
 import type { TurnRecord } from "./record.js"
 import { OPENING, type Chunk, type Message, type Opening, type Subject, type Turn } from "./route.js"
+import { abortError } from "./signals.js"
 import { findLast } from "./subject.js"
 
 /** Earlier messages fill an opening up to this many characters. They correct a page whose history has diverged. */
@@ -28,8 +31,14 @@ export async function startTurn<M>(
   // A copy, because the application may add to the messages what no page should see.
   const opening = structuredClone(openingOf(fields.messages as Message[], subject, follow))
   let announced: Promise<void> | undefined
+  let hasThrown = false
   let finish: () => void
   const finished = new Promise<void>((resolve) => (finish = resolve))
+
+  /** `deleteChat` stops a reply and deletes it at once, so the writer may notice only the latter. */
+  function isDeletion(error: unknown): boolean {
+    return !hasThrown && hasCode(error, "not-found", "deleted")
+  }
 
   async function announce(turn: Turn): Promise<void> {
     const ending = await writing.catch(() => undefined)
@@ -38,31 +47,48 @@ export async function startTurn<M>(
 
   async function* answer(turn: Turn, signal: AbortSignal): AsyncIterable<Chunk> {
     if (options.stopPrevious) await record.stop(turn.running)
-    const messageId = subject.continues?.id ?? reply
-    for await (const chunk of await options.reply({ ...fields, turn: turn.number, name, signal })) {
+    const chunks = await options.reply({ ...fields, turn: turn.number, name, signal })
+    // With a stored id, a replay replaces the message instead of adding a second one.
+    for await (const chunk of asOneMessage(chunks, subject.continues?.id ?? reply)) {
       // The first chunk shows that the application has accepted the turn.
       if (!announced && chunk.type !== "error") {
         announced = announce(turn).catch(onError)
         if (opening) yield opening
       }
-      // With a stored id, a replay replaces the message instead of adding a second one.
-      yield chunk.type === "start" ? { ...chunk, messageId: chunk.messageId ?? messageId } : chunk
+      yield chunk
     }
   }
 
-  async function* source(signal: AbortSignal): AsyncIterable<Chunk> {
+  async function* source(ended: AbortSignal): AsyncIterable<Chunk> {
+    const model = new AbortController()
+    const { signal } = model
+    ended.addEventListener("abort", () => {
+      model.abort(isDeletion(ended.reason) ? abortError("the reply was deleted") : ended.reason)
+    })
     try {
       const turn = await admitted
       if (turn.reply === reply) yield* withFailure(answer(turn, signal), signal, options.errorText)
+    } catch (error) {
+      hasThrown = !signal.aborted
+      throw error
     } finally {
       finish()
     }
   }
 
   async function settle(): Promise<void> {
-    await writing.catch(onError)
-    await record.confirm().catch(onError)
-    await abortable(finished, AbortSignal.timeout(CLEANUP * 1000)).catch(() => undefined)
+    let isDeleted = false
+    try {
+      await writing
+    } catch (error) {
+      isDeleted = isDeletion(error)
+      if (!isDeleted) onError(error)
+    }
+    if (!isDeleted) await record.confirm().catch(onError)
+
+    const timer = startTimer(CLEANUP, finish)
+    await finished
+    clearTimeout(timer)
     await announced
   }
 
