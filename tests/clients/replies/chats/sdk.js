@@ -1,10 +1,12 @@
 // The version of the AI SDK that the script's last argument names.
-const name = { 6: "ai", 7: "ai-7" }[process.argv.at(-1)]
+export const VERSION = process.argv.at(-1)
+const name = { 6: "ai", 7: "ai-7" }[VERSION]
 
 export const ai = await import(name)
 export const { MockLanguageModelV3 } = await import(`${name}/test`)
 export {
   createChatHandler,
+  deleteChat,
   followChat,
   HeadwaterChatTransport,
 } from "../../../../host/client/typescript/dist/ai-sdk/index.js"

@@ -1,7 +1,8 @@
 // An application like the guide's, in one process: a database, two backends and any number of tabs of one chat.
 import assert from "node:assert/strict"
 import { collect, eventually, Headwater } from "../common.js"
-import { ai, API, Chat, createChatHandler, followChat, HeadwaterChatTransport, MockLanguageModelV3 } from "./sdk.js"
+import { ai, API, Chat, createChatHandler, deleteChat, followChat, HeadwaterChatTransport } from "./sdk.js"
+import { MockLanguageModelV3 } from "./sdk.js"
 
 const inputSchema = ai.jsonSchema({ type: "object" })
 
@@ -12,7 +13,7 @@ export const rests = (tab, texts) =>
   eventually(() => assert.deepEqual([tab.texts, tab.status, tab.error], [texts, "ready", undefined]))
 
 /** One call of the model, which says what the test tells it to. */
-class Run {
+export class Run {
   isRunning = true
   #controller
   stream = new ReadableStream({ start: (controller) => void (this.#controller = controller) })
@@ -49,6 +50,8 @@ class Run {
 
 export class Site {
   saved = { turn: 0, messages: [] }
+  /** Whether `authorize` refuses. */
+  isRefusing = false
   turns = []
   runs = []
   /** The ids of the calls that have run. `pay` runs on the backend after an approval, and `locate` in a tab. */
@@ -58,7 +61,10 @@ export class Site {
   #requests = 0
   #pending = new Set()
 
-  /** The settings are the handler's options, `ui` for `toUIMessageStream`, and the hooks `accept` and `onRun`. */
+  /**
+   * The settings are the handler's options, `ui` for `toUIMessageStream`, and the hooks `accept` and `onRun`.
+   * `compose(writer, merge)` writes a reply around the model's stream, and `page` replaces what a tab imports.
+   */
   constructor(options, prefix, settings = {}) {
     this.#options = options
     this.#settings = settings
@@ -76,7 +82,7 @@ export class Site {
     }
     const handler = createChatHandler({
       streams: new Headwater({ ...this.#options, fetch: send, onRetry: () => signal.throwIfAborted() }),
-      authorize: () => this.prefix,
+      authorize: () => (this.isRefusing ? undefined : this.prefix),
       reply: (turn) => this.#reply(turn, signal),
       waitUntil: (promise) => this.#track(promise),
       onError() {},
@@ -98,6 +104,7 @@ export class Site {
     }
     this.turns.push(fields)
     await this.#settings.accept?.(fields)
+    assert.ok(!this.isDeleted, "the chat was deleted")
     await ai.validateUIMessages({ messages: messages.filter(({ parts }) => parts.length > 0) })
     save({ messages })
     const doStream = async ({ abortSignal }) => {
@@ -115,7 +122,19 @@ export class Site {
       onError() {},
     })
     const ui = { originalMessages: messages, generateMessageId: ai.generateId, onFinish: save }
-    return result.toUIMessageStream({ ...ui, ...this.#settings.ui })
+    const { compose } = this.#settings
+    if (!compose) return result.toUIMessageStream({ ...ui, ...this.#settings.ui })
+    const run = ({ writer }) => compose(writer, (options) => writer.merge(result.toUIMessageStream(options)))
+    return ai.createUIMessageStream({ execute: run, originalMessages: messages, onFinish: save })
+  }
+
+  get isDeleted() {
+    return this.saved.turn === Number.MAX_SAFE_INTEGER
+  }
+
+  async delete() {
+    this.saved = { turn: Number.MAX_SAFE_INTEGER, messages: [] }
+    await deleteChat(new Headwater(this.#options), this.prefix)
   }
 
   async #track(promise) {
@@ -154,8 +173,9 @@ export class Site {
   /** Loads a page. */
   open({ messages, turn } = asJson(this.saved), options = {}) {
     const initial = { initialMessages: messages, initialTurn: turn }
-    const transport = new HeadwaterChatTransport({ api: API, fetch: this.fetch, ...initial, ...options })
-    const tab = new Chat({
+    const page = { Chat, followChat, HeadwaterChatTransport, ...this.#settings.page }
+    const transport = new page.HeadwaterChatTransport({ api: API, fetch: this.fetch, ...initial, ...options })
+    const tab = new page.Chat({
       id: "chat",
       transport,
       messages,
@@ -167,7 +187,7 @@ export class Site {
       },
     })
     const resumed = tab.resumeStream()
-    const unfollow = this.#settings.follow && followChat(transport, tab)
+    const unfollow = this.#settings.follow && page.followChat(transport, tab)
     return Object.assign(tab, {
       resumed,
       ask: (text) => void tab.sendMessage({ text }),
