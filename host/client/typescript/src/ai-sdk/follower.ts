@@ -1,13 +1,14 @@
 // Shows a page the turns of other pages, one at a time and in the order of the record.
 
 import { hasCode, type HeadwaterError } from "../errors.js"
+import { throwIfAborted } from "../signals.js"
 import { abortable, sleep } from "../time.js"
 import { unexpected, type Backend, type ChatCall } from "./backend.js"
 import { isHidden, onVisibilityChange, readBatches, readReply } from "./reading.js"
 import { asOpening } from "./replay.js"
 import type { Message, Part, RecordLink, Turn } from "./route.js"
 import { toStream, type Session } from "./session.js"
-import { childOf, throwIfAborted } from "./signals.js"
+import { childOf } from "./signals.js"
 import { answersLast, findLast, lacksReply, savedAnswer, withOpening } from "./subject.js"
 import type { HeadwaterChatTransport } from "./transport.js"
 import { viewOf, type AssignableChat, type FollowedChat, type View } from "./view.js"

@@ -3,10 +3,11 @@
 import { HeadwaterError } from "../errors.js"
 import type { Reason } from "../protocol.js"
 import { readUrl } from "../reader.js"
+import { abortError } from "../signals.js"
 import { abortable } from "../time.js"
 import type { Backend, ChatCall } from "./backend.js"
 import type { Part, ReplyLink } from "./route.js"
-import { abortError, childOf, listen } from "./signals.js"
+import { childOf, listen } from "./signals.js"
 
 /** Undefined in a worker, on a server and in React Native. */
 function page(): Document | undefined {

@@ -1,9 +1,10 @@
 // What a transport knows of one chat, and the replies that it is passing to the SDK.
 
+import { throwIfAborted } from "../signals.js"
 import { sleep } from "../time.js"
 import { Replayer } from "./replay.js"
 import type { Message, Part, ReplyLink } from "./route.js"
-import { childOf, throwIfAborted } from "./signals.js"
+import { childOf } from "./signals.js"
 
 export class Session {
   readonly replayer = new Replayer()

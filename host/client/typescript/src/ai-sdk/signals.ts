@@ -1,14 +1,4 @@
-// Aborts in a page. React Native's signals have no `reason` and no `throwIfAborted`, and its listeners no `signal`.
-
-/** The SDK knows an abort by this name. React Native has no `DOMException`. */
-export function abortError(message: string): Error {
-  if (typeof DOMException === "function") return new DOMException(message, "AbortError")
-  return Object.assign(new Error(message), { name: "AbortError" })
-}
-
-export function throwIfAborted(signal: AbortSignal | undefined): void {
-  if (signal?.aborted) throw (signal.reason as Error | undefined) ?? abortError("The request was aborted.")
-}
+// Ties listeners and controllers to a signal. React Native's `addEventListener` ignores the option `signal`.
 
 /** Calls the listener for each such event, until the signal is aborted. */
 export function listen(target: EventTarget | undefined, type: string, listener: () => void, until: AbortSignal): void {

@@ -1,12 +1,12 @@
 // Runs one turn on the backend: creates its reply, has the record admit it, and only then calls the application.
 
 import { hasCode } from "../errors.js"
+import { abortError } from "../signals.js"
 import { startTimer } from "../time.js"
 import { asOneMessage } from "./message.js"
 import type { ChatHandlerOptions, ChatTurn } from "./options.js"
 import type { TurnRecord } from "./record.js"
 import { OPENING, type Chunk, type Message, type Opening, type Subject, type Turn } from "./route.js"
-import { abortError } from "./signals.js"
 import { findLast } from "./subject.js"
 
 /** Earlier messages fill an opening up to this many characters. They correct a page whose history has diverged. */
