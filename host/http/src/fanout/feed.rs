@@ -4,14 +4,16 @@
 //! anything else before its window.
 
 use super::delivery::deliver;
+use super::push::Receiver;
 use super::query::{Extent, ReadError};
 use super::source::Source;
 use bytes::Bytes;
-use futures_util::TryStreamExt;
+use headwater_env::count;
 use headwater_metadata::Position;
 use headwater_node_protocol::sse::{Encoder, State};
 use headwater_node_stream::ReadFrom;
 use std::collections::VecDeque;
+use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -21,8 +23,12 @@ use tokio::sync::watch;
 pub const MAX_PIECE: usize = 64 << 10;
 /// The longest wait for data. SSE readers then get a keep-alive comment.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
+/// The owner takes a read without any wait for that of a new reader.
+pub const MIN_WAIT: Duration = Duration::from_millis(1);
 /// Size limit of one window.
 const MAX_WINDOW: usize = 256 << 10;
+/// Size limit of the window of a lone reader, which has to bridge only the time until its task runs.
+const MAX_LONE_WINDOW: usize = 2 << 10;
 /// Size limit of all windows of a node.
 const MAX_WINDOWS: usize = 32 << 20;
 /// How long a window keeps data while more arrives. Enough for a client to send its next long-poll.
@@ -59,6 +65,11 @@ struct Chunk {
 }
 
 impl Window {
+    /// The window of a feed that starts where this read has ended.
+    pub fn after(read: Extent) -> Window {
+        Window { last: Some(Extent { start: read.next, ..read }), ..Window::default() }
+    }
+
     /// Whether the data at `position` will never be in the window.
     pub fn has_passed(&self, position: Position) -> bool {
         let start = self.chunks.front().map(|chunk| chunk.start).or(self.last.map(|last| last.next));
@@ -89,7 +100,7 @@ impl Window {
     }
 
     /// Adds the result of a read. Without its bytes, the window starts again after them.
-    fn push(&mut self, extent: Extent, bytes: Option<Bytes>, now: Duration) {
+    fn push(&mut self, extent: Extent, bytes: Option<Bytes>, now: Duration, max_size: usize) {
         let is_idle = self.last.is_some() && extent.is_empty();
         (self.last, self.append, self.is_idle) = (Some(extent), None, is_idle);
         let Some(bytes) = bytes else { return self.clear() };
@@ -101,7 +112,7 @@ impl Window {
             self.chunks.push_back(Chunk { start: extent.start, bytes, read_at: now });
         }
         while let Some(oldest) = self.chunks.front()
-            && (self.size > MAX_WINDOW || oldest.start < extent.earliest || oldest.read_at + MAX_AGE < now)
+            && (self.size > max_size || oldest.start < extent.earliest || oldest.read_at + MAX_AGE < now)
         {
             self.size -= oldest.bytes.len() + CHUNK_OVERHEAD;
             self.chunks.pop_front();
@@ -196,44 +207,97 @@ impl Drop for Reservation<'_> {
     }
 }
 
-/// Follows the stream from its tail. Returns after a failure.
-pub async fn run(source: &Source, window: &watch::Sender<Window>) {
+/// Follows the stream from the end of the window, or else from its tail. Returns after a failure, or once it is of no
+/// use to a lone reader.
+pub async fn run(source: &Source, window: &watch::Sender<Window>, readers: &AtomicUsize) {
     let shared = &source.shared;
     let share = shared.settings.memory.connections.and_then(|share| usize::try_from(share / 4).ok());
     let limit = share.unwrap_or(MAX_WINDOWS).min(MAX_WINDOWS);
-    let mut memory = Reservation { total: &shared.audiences.window_bytes, limit, bytes: 0 };
+    let memory = Reservation { total: &shared.audiences.window_bytes, limit, bytes: 0 };
 
-    let mut from = ReadFrom::Now;
-    let mut wait = Duration::ZERO;
+    let last = window.borrow().last;
+    let last_time = shared.env.clock.monotonic();
+    let mut feed = Feed { source, window, readers, memory, last, last_time };
     loop {
-        let (extent, body) = match source.read(from, MAX_PIECE as u64, wait, None).await {
-            Ok(read) => read,
+        match feed.read().await {
+            Ok(ControlFlow::Continue(())) => {}
+            Ok(ControlFlow::Break(())) => return,
             Err(error) => {
                 window.send_replace(Window { failure: Some(error), ..Window::default() });
                 return;
             }
-        };
+        }
 
-        let pieces: Option<Vec<Bytes>> = match Some(body).filter(|_| extent.len() <= MAX_PIECE as u64) {
-            Some(body) => source.resumable(extent, body).try_collect().await.ok(),
-            None => None,
-        };
-        // Copied, so that a few bytes do not keep a receive buffer or a large record alive.
-        let bytes = pieces.map(|pieces| Bytes::from(pieces.concat()));
-
-        let update = |window: &mut Window| {
-            window.push(extent, bytes, shared.env.clock.monotonic());
-            if !memory.resize(window.memory()) {
-                window.clear();
-            }
-        };
-        deliver(|| window.send_modify(update));
-
-        if extent.eof {
+        if feed.last.is_some_and(|last| last.eof) {
             return std::future::pending().await;
         }
-        from = ReadFrom::At(extent.next);
-        wait = KEEPALIVE_INTERVAL;
+    }
+}
+
+struct Feed<'a> {
+    source: &'a Source,
+    window: &'a watch::Sender<Window>,
+    readers: &'a AtomicUsize,
+    memory: Reservation<'a>,
+    last: Option<Extent>,
+    /// When the window last changed, in monotonic time.
+    last_time: Duration,
+}
+
+impl Feed<'_> {
+    /// Adds the result of one read to the window, and then whatever the owner pushes after it.
+    async fn read(&mut self) -> Result<ControlFlow<()>, ReadError> {
+        let Source { shared, .. } = self.source;
+        let silence = shared.env.clock.monotonic().saturating_sub(self.last_time);
+        let (from, wait) = match self.last {
+            Some(last) => (ReadFrom::At(last.next), KEEPALIVE_INTERVAL.saturating_sub(silence).max(MIN_WAIT)),
+            None => (ReadFrom::Now, Duration::ZERO),
+        };
+        let (extent, body) = self.source.follow(from, MAX_PIECE as u64, wait).await?;
+
+        let mut receiver = Receiver::new(body);
+        let is_kept = extent.len() <= MAX_PIECE as u64;
+        let bytes = if is_kept { receiver.bytes(extent.len() as usize).await } else { None };
+        let has_pushes = bytes.is_some() && extent.is_small_append();
+        let flow = self.publish(extent, bytes);
+        if flow.is_break() || !has_pushes {
+            return Ok(flow);
+        }
+
+        // The owner ends its response by then, unless it has fallen silent.
+        let end = self.last_time + KEEPALIVE_INTERVAL;
+        let flow = shared.env.timeout_at(end, self.take_pushes(receiver, extent.next)).await;
+        Ok(flow.unwrap_or(ControlFlow::Continue(())))
+    }
+
+    async fn take_pushes(&mut self, mut receiver: Receiver, mut position: Position) -> ControlFlow<()> {
+        while let Some((extent, bytes)) = receiver.append(position).await {
+            count(&self.source.shared.audiences.counters.pushes);
+            position = extent.next;
+            self.publish(extent, Some(bytes))?;
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Breaks if a lone reader has to read these bytes for itself, because they would then be read twice.
+    fn publish(&mut self, extent: Extent, bytes: Option<Bytes>) -> ControlFlow<()> {
+        self.last = Some(extent);
+        self.last_time = self.source.shared.env.clock.monotonic();
+        let is_lone = self.readers.load(Relaxed) <= 1;
+        let max_size =
+            if is_lone { MAX_LONE_WINDOW.max(extent.len() as usize + CHUNK_OVERHEAD) } else { MAX_WINDOW };
+
+        let mut is_kept = bytes.is_some();
+        let update = |window: &mut Window| {
+            window.push(extent, bytes, self.last_time, max_size);
+            if !self.memory.resize(window.memory()) {
+                window.clear();
+                is_kept = false;
+            }
+        };
+        deliver(|| self.window.send_modify(update));
+
+        if is_lone && !is_kept { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     }
 }
 
@@ -250,7 +314,7 @@ mod tests {
 
     fn push(window: &mut Window, text: &str, now: Duration) {
         let start = window.last.map_or(0, |last| last.next.0);
-        window.push(extent(start, text.len()), Some(text.to_owned().into()), now);
+        window.push(extent(start, text.len()), Some(text.to_owned().into()), now, MAX_WINDOW);
     }
 
     fn read(window: &Window, position: u64, limit: u64) -> Option<(Bytes, bool)> {
@@ -283,10 +347,10 @@ mod tests {
             assert!(window.size <= MAX_WINDOW);
         }
         let end = window.last.unwrap().next;
-        window.push(Extent { earliest: end, ..extent(end.0, 1) }, Some("y".into()), later);
+        window.push(Extent { earliest: end, ..extent(end.0, 1) }, Some("y".into()), later, MAX_WINDOW);
         assert_eq!(first(&window), Some(end.0));
 
-        window.push(extent(end.0 + 1, 1 << 20), None, later);
+        window.push(extent(end.0 + 1, 1 << 20), None, later, MAX_WINDOW);
         assert_eq!((first(&window), window.memory()), (None, 0));
     }
 

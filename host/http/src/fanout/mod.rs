@@ -6,9 +6,11 @@
 //! - `source`: finds the owner for each read, and retries while the stream moves
 //! - `query`: one read on the owner
 //! - `upstream`: sends that read to another node
+//! - `push`: continues that node's response with further appends
 
 mod delivery;
 mod feed;
+mod push;
 mod query;
 mod reader;
 mod source;
@@ -26,6 +28,8 @@ headwater_env::counters! {
         upstream_reads,
         /// Reads that this node served for the live readers of other nodes.
         peer_reads,
+        /// Appends that a stream's owner sent to this node without a further read.
+        pushes,
         /// Results that live readers took from a read that they share.
         shared_reads,
         /// Reads that were repeated because the stream moved or its owner was unavailable.

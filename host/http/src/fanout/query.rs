@@ -1,6 +1,7 @@
 //! One read for live readers, on the node that owns the stream. Its types are also a peer message.
 
 use super::MAX_PIECE;
+use super::push::MAX_PUSH;
 use crate::error::hide_store_error;
 use crate::shared::Shared;
 use futures_util::{StreamExt, stream};
@@ -26,6 +27,9 @@ pub struct Query {
     pub is_new: bool,
     /// Whether the readers' node checks credentials.
     pub is_authorized: bool,
+    /// Whether the response may continue with further appends. Release 0.1.5 and earlier ignore it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub wants_pushes: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -58,6 +62,11 @@ impl Extent {
 
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Whether it is a few bytes at the tail of a stream that is not closed.
+    pub fn is_small_append(&self) -> bool {
+        self.up_to_date && !self.eof && (1..=MAX_PUSH).contains(&self.len())
     }
 }
 
@@ -184,6 +193,7 @@ mod tests {
             wait: Duration::from_secs(5),
             is_new: true,
             is_authorized: false,
+            wants_pushes: false,
         };
         let text = r#"{"stream":1,"offsets":2,"from":{"At":3},"limit":4,"wait":{"secs":5,"nanos":0},"is_new":true,"is_authorized":false}"#;
         assert_eq!(serde_json::from_str::<Query>(text).unwrap(), query);

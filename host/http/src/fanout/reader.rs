@@ -3,7 +3,7 @@
 //! A result that is already in flight may predate a reader's request. So a reader takes data from the feed only
 //! once it has reached a tail that the owner confirmed after it arrived. Every later tail is at least as fresh.
 
-use super::feed::{self, Append, KEEPALIVE_INTERVAL, Window};
+use super::feed::{self, Append, KEEPALIVE_INTERVAL, MIN_WAIT, Window};
 use super::query::{Extent, ReadError};
 use super::source::{Sessions, Source};
 use super::{FanoutCounters, MAX_PIECE};
@@ -26,8 +26,6 @@ use tokio::sync::{Notify, watch};
 
 /// How long a feed outlives its last reader. All long-polls of a stream end at the same moment.
 const LINGER: Duration = Duration::from_secs(1);
-/// The owner takes a read without any wait for that of a new reader.
-const MIN_WAIT: Duration = Duration::from_millis(1);
 
 /// The audiences of a node, and what they have in common.
 #[derive(Default)]
@@ -57,12 +55,12 @@ struct Audience {
 }
 
 impl Audience {
-    /// Subscribes to the feed, and starts it if there are several readers.
-    fn feed(self: &Arc<Self>) -> Option<watch::Receiver<Window>> {
+    /// Subscribes to the feed. If there is none, it starts one after the read `relayed`, or for several readers.
+    fn feed(self: &Arc<Self>, relayed: Option<Extent>) -> Option<watch::Receiver<Window>> {
         let mut feed = self.feed.lock();
         feed.take_if(|ended| ended.has_changed().is_err());
-        if feed.is_none() && self.readers.load(SeqCst) > 1 {
-            let (sender, receiver) = watch::channel(Window::default());
+        if feed.is_none() && (relayed.is_some() || self.readers.load(SeqCst) > 1) {
+            let (sender, receiver) = watch::channel(relayed.map(Window::after).unwrap_or_default());
             tokio::spawn(self.clone().run_feed(sender));
             *feed = Some(receiver);
         }
@@ -85,7 +83,7 @@ impl Audience {
             biased;
             _ = stop.wait_for(|stop| *stop) => {}
             () = deserted => {}
-            () = feed::run(&self.source, &window) => {}
+            () = feed::run(&self.source, &window, &self.readers) => {}
         }
     }
 
@@ -129,6 +127,8 @@ pub struct Reader {
     audience: Arc<Audience>,
     feed: Option<watch::Receiver<Window>>,
     attachment: Option<Attachment>,
+    /// The monotonic time from which it may start a feed for itself. `None` for a long-poll, which ends too soon.
+    next_lone_feed: Option<Duration>,
     /// Whether it has reached a tail that was confirmed after it arrived.
     pub is_confirmed: bool,
     _counted: Option<CountedReader>,
@@ -165,7 +165,19 @@ impl Reader {
             audience
         });
         audience.readers.fetch_add(1, SeqCst);
-        Reader { audience, feed: None, attachment: None, is_confirmed: false, _counted: counted }
+        Reader {
+            audience,
+            feed: None,
+            attachment: None,
+            next_lone_feed: None,
+            is_confirmed: false,
+            _counted: counted,
+        }
+    }
+
+    /// Announces that the reader will take many appends, so that it pays to have them pushed to this node.
+    pub fn stay(&mut self) {
+        self.next_lone_feed = Some(Duration::ZERO);
     }
 
     /// Reads what the stream has now, without waiting. `owner` is the node that routing chose.
@@ -180,7 +192,7 @@ impl Reader {
                 self.count_shared();
                 self.buffered(extent, bytes)
             }
-            None => self.read_alone(from, limit, Duration::ZERO, owner).await?,
+            None => self.read_alone(from, limit, Duration::ZERO, owner).await?.1,
         };
         self.is_confirmed |= read.up_to_date;
         Ok(read)
@@ -193,7 +205,7 @@ impl Reader {
             ReadFrom::Now => None,
             ReadFrom::At(position) => Some(position),
         };
-        let mut feed = self.audience.feed()?;
+        let mut feed = self.audience.feed(None)?;
         if position.is_some_and(|position| feed.borrow().has_passed(position)) {
             return None;
         }
@@ -222,9 +234,21 @@ impl Reader {
         }
         self.attachment = None;
         let wait = end.saturating_sub(self.now()).max(MIN_WAIT);
-        let read = self.read_alone(ReadFrom::At(position), limit, wait, None).await?;
+        let (extent, read) = self.read_alone(ReadFrom::At(position), limit, wait, None).await?;
         self.is_confirmed |= read.up_to_date;
+        self.start_lone_feed(extent);
         Ok(Next::Read(read))
+    }
+
+    /// Only a feed takes pushed appends, because it never waits for a client.
+    fn start_lone_feed(&mut self, read: Extent) {
+        let Some(earliest) = self.next_lone_feed.filter(|_| read.is_small_append()) else { return };
+        let now = self.now();
+        if now >= earliest && self.origin() == Origin::Peer {
+            // A feed that ends at once, for lack of memory or at a large append, only adds reads.
+            self.next_lone_feed = Some(now + KEEPALIVE_INTERVAL);
+            self.feed = self.audience.feed(Some(read));
+        }
     }
 
     /// Waits until there is data after `position`, or the stream is closed.
@@ -241,7 +265,7 @@ impl Reader {
 
     async fn next_from_feed(&mut self, position: Position, limit: u64) -> Option<Result<Next, ReadError>> {
         if self.feed.is_none() && self.is_confirmed {
-            self.feed = self.audience.feed();
+            self.feed = self.audience.feed(None);
         }
         let feed = self.feed.as_mut()?;
 
@@ -311,10 +335,10 @@ impl Reader {
         limit: u64,
         wait: Duration,
         node: Option<NodeId>,
-    ) -> Result<Read, ReadError> {
+    ) -> Result<(Extent, Read), ReadError> {
         let source = &self.audience.source;
         let (extent, body) = source.read(from, limit, wait, node).await?;
-        Ok(self.result(extent, source.resumable(extent, body)))
+        Ok((extent, self.result(extent, source.resumable(extent, body))))
     }
 
     /// A read of bytes that are in memory.

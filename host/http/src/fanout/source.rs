@@ -38,10 +38,28 @@ impl Source {
         wait: Duration,
         node: Option<NodeId>,
     ) -> BoxFuture<'_, ReadResult> {
-        let stream = self.id;
-        let offsets = self.offsets;
-        let is_authorized = self.shared.auth.is_some();
-        let query = Query { stream, offsets, from, limit, wait, is_new: wait.is_zero(), is_authorized };
+        self.run(self.query(from, limit, wait), node)
+    }
+
+    /// Like [`Source::read`], but the body may continue with pushed appends. The caller must take them promptly.
+    pub fn follow(&self, from: ReadFrom, limit: u64, wait: Duration) -> BoxFuture<'_, ReadResult> {
+        self.run(Query { wants_pushes: true, ..self.query(from, limit, wait) }, None)
+    }
+
+    fn query(&self, from: ReadFrom, limit: u64, wait: Duration) -> Query {
+        Query {
+            stream: self.id,
+            offsets: self.offsets,
+            from,
+            limit,
+            wait,
+            is_new: wait.is_zero(),
+            is_authorized: self.shared.auth.is_some(),
+            wants_pushes: false,
+        }
+    }
+
+    fn run(&self, query: Query, node: Option<NodeId>) -> BoxFuture<'_, ReadResult> {
         match self.shared.log.view().version() >= V16 {
             true => Box::pin(self.retry(query, node)),
             false => Box::pin(query.run(&self.shared)),
@@ -98,13 +116,13 @@ impl Source {
             ));
         }
         // The connection to an evicted owner may stay silent for much longer.
-        tokio::select! {
+        let mut evicted = Box::pin(shared.audiences.sessions.ended(&shared.log, session));
+        let (extent, body) = tokio::select! {
             biased;
-            result = upstream::send(shared, session.node, query) => result,
-            () = shared.audiences.sessions.ended(&shared.log, session) => {
-                Err(ReadError::unavailable("the stream's owner was evicted"))
-            }
-        }
+            result = upstream::send(shared, session.node, query) => result?,
+            () = &mut evicted => return Err(ReadError::unavailable("the stream's owner was evicted")),
+        };
+        Ok((extent, if query.wants_pushes { body.take_until(evicted).boxed() } else { body }))
     }
 
     /// Makes the body of a read continue from the current owner if it is interrupted.
@@ -142,9 +160,12 @@ pub struct Sessions(OnceLock<watch::Receiver<()>>);
 
 impl Sessions {
     /// Resolves once the session is no longer registered.
-    async fn ended(&self, log: &Arc<dyn Log>, session: Session) {
+    fn ended(&self, log: &Arc<dyn Log>, session: Session) -> impl Future<Output = ()> + use<> {
         let mut changes = self.0.get_or_init(|| watch_sessions(log.clone())).clone();
-        while log.view().session_of(session.node) == Some(session) && changes.changed().await.is_ok() {}
+        let log = log.clone();
+        async move {
+            while log.view().session_of(session.node) == Some(session) && changes.changed().await.is_ok() {}
+        }
     }
 }
 

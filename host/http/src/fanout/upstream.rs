@@ -3,14 +3,15 @@
 //! The query and its result are JSON in one header, and the response body is the stored bytes. Clients cannot send
 //! one, because their requests are forwarded only with the protocol's methods.
 
-use super::MAX_PIECE;
 use super::query::{Extent, Query, ReadError, ReadResult};
+use super::{MAX_PIECE, push};
 use crate::body::{Body, BoxError};
 use crate::capacity::{Origin, Reservation};
 use crate::counters::Gauge;
 use crate::error::RETRY_AFTER;
 use crate::shared::Shared;
 use bytes::Bytes;
+use futures_util::stream::once;
 use futures_util::{StreamExt, TryStreamExt};
 use headwater_env::count;
 use headwater_metadata::NodeId;
@@ -23,6 +24,8 @@ use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::future::ready;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The HTTP method of a query.
@@ -49,7 +52,7 @@ pub(super) async fn send(shared: &Shared, node: NodeId, query: Query) -> ReadRes
 }
 
 /// Responds to the query of another node.
-pub async fn serve(shared: &Shared, headers: HeaderMap) -> Response<ForwardBody> {
+pub async fn serve(shared: &Arc<Shared>, headers: HeaderMap) -> Response<ForwardBody> {
     count(&shared.audiences.counters.peer_reads);
     let query = decode(&headers);
     drop(headers);
@@ -62,7 +65,7 @@ pub async fn serve(shared: &Shared, headers: HeaderMap) -> Response<ForwardBody>
     response
 }
 
-async fn run(shared: &Shared, query: Option<Query>) -> Result<(Extent, ForwardBody), ReadError> {
+async fn run(shared: &Arc<Shared>, query: Option<Query>) -> Result<(Extent, ForwardBody), ReadError> {
     let query = query.ok_or(ReadError::Declined)?;
     // While authentication is being turned on, only some nodes check tokens.
     let lacks_token = shared.auth.is_some() && !query.is_authorized;
@@ -82,9 +85,16 @@ async fn run(shared: &Shared, query: Option<Query>) -> Result<(Extent, ForwardBo
         let frames = body.map_ok(Frame::data).map_err(BoxError::from);
         Body::Stream(StreamBody::new(frames).boxed_unsync())
     } else {
-        // One frame also ends the response, so the receiver never has to reset it.
         let pieces: Vec<Bytes> = body.try_collect().await.map_err(|error| ReadError::of(error, shared))?;
-        Body::Full(pieces.concat().into())
+        let bytes = Bytes::from(pieces.concat());
+        match push::frames(shared, query, extent) {
+            Some(frames) => {
+                let frames = once(ready(bytes)).chain(frames).map(|bytes| Ok(Frame::data(bytes)));
+                Body::Stream(StreamBody::new(frames).boxed_unsync())
+            }
+            // One frame also ends the response, so the receiver never has to reset it.
+            None => Body::Full(bytes),
+        }
     };
     if let Some(reservation) = reservation {
         shared.hold_response(&mut body, reservation, None);

@@ -73,6 +73,63 @@ fn readers_share_one_upstream_and_a_stalled_one_misses_nothing() {
 }
 
 #[test]
+fn the_owner_pushes_small_appends_to_a_lone_reader() {
+    scenario(async |cluster| {
+        start(cluster).await?;
+        let mut reader = [cluster.tail_events(3, SSE).await?];
+        for record in ["first", "second"] {
+            deliver(cluster, &mut reader, record).await?;
+        }
+
+        let before = owner_reads(cluster);
+        for number in 0..50 {
+            deliver(cluster, &mut reader, &number.to_string()).await?;
+        }
+        let pushes = cluster.parts(3).frontend.fanout_counters().pushes;
+        ensure!((owner_reads(cluster) - before, pushes) == (0, 50), "{pushes} pushes");
+
+        // Each of these ends a response or the feed.
+        for (size, count) in [(4_000, 20), (5_000, 2), (200_000, 2), (10, 3)] {
+            for _ in 0..count {
+                deliver(cluster, &mut reader, &"x".repeat(size)).await?;
+            }
+            sleep_ms(16_000).await;
+        }
+        deliver(cluster, &mut reader, "after a pause").await
+    });
+}
+
+#[test]
+fn a_reader_of_pushes_follows_a_move_and_an_eviction() {
+    scenario(async |cluster| {
+        start(cluster).await?;
+        // Only an owner with a lease pushes.
+        sleep_ms(2_000).await;
+        let mut reader = [cluster.tail_events(3, SSE).await?];
+        let mut expect_pushes = async |cluster: &Cluster, label: &str| {
+            let pushes = || cluster.parts(3).frontend.fanout_counters().pushes;
+            let before = pushes();
+            for number in 0..4 {
+                deliver(cluster, &mut reader, &format!("{label} {number}")).await?;
+            }
+            ensure!(pushes() > before || cluster.owner(3, "/a") == Some(3), "nothing was pushed {label}");
+            Ok(())
+        };
+        expect_pushes(cluster, "at first").await?;
+        cluster.move_stream("/a", 2).await?;
+        expect_pushes(cluster, "after a move").await?;
+
+        // The response of a paused owner stays open.
+        let begun = Instant::now();
+        cluster.pause(2);
+        until(|| cluster.owner(3, "/a").is_some_and(|owner| owner != 2)).await;
+        expect_pushes(cluster, "after an eviction").await?;
+        ensure!(begun.elapsed() < Duration::from_secs(7), "took {:?}", begun.elapsed());
+        Ok(())
+    });
+}
+
+#[test]
 fn long_polls_share_their_reads_and_are_never_stale() {
     scenario(async |cluster| {
         start(cluster).await?;

@@ -91,6 +91,7 @@ impl Follower {
         };
 
         reader.is_confirmed |= read.up_to_date;
+        reader.stay();
         let mut follower = Follower {
             encoder: Encoder::new(encoding, target.lineage.clone(), read.start),
             start: Some(read.start),
