@@ -105,6 +105,49 @@ fn deposed_leader_grants_no_lease_past_eviction() {
 }
 
 /// Cuts or heals the links between a node and `others`.
+#[test]
+fn a_busy_leader_grants_leases_but_none_past_eviction() {
+    run(async {
+        let world = World::new(640);
+        let (nodes, setup) = three(&world, evicting).await;
+        let fourth = start(&world, "n4", &setup).await;
+        until(|| nodes.iter().all(holds) && holds(&fourth)).await;
+        let leader = &nodes[leader(&nodes)];
+        let refused = || leader.metadata.status().counters.heartbeats_refused;
+        let before = refused();
+
+        // The writers overlap, so the leader always has committed entries to apply.
+        assert!(headwater_env::faults::set("raft.apply", "sleep:15"));
+        let write = async |writer: u64| {
+            tokio::time::sleep(Duration::from_millis(7 * writer)).await;
+            for number in 0.. {
+                leader.create_stream(&format!("/{writer}/{number}")).await;
+            }
+        };
+        let check = async {
+            tokio::time::sleep(L * 5).await;
+            assert_eq!(refused(), before);
+            assert!(nodes.iter().all(holds) && holds(&fourth));
+
+            // Its heartbeats arrive again while its eviction is being applied.
+            set_partition(&world, leader, &[&fourth], true);
+            until(|| evictions(&leader.metadata) == 1).await;
+            set_partition(&world, leader, &[&fourth], false);
+            for _ in 0..1_000 {
+                assert!(!holds(&fourth));
+                tokio::time::sleep(Duration::from_millis(2)).await;
+            }
+            assert_ne!(state(leader, fourth.session), SessionState::Registered);
+        };
+        tokio::select! {
+            biased;
+            () = check => {}
+            _ = futures_util::future::join_all((0..3).map(write)) => unreachable!(),
+        }
+        assert!(headwater_env::faults::set("raft.apply", "off"));
+    });
+}
+
 fn set_partition(world: &World, node: &Node, others: &[&Node], cut: bool) {
     for other in others {
         match cut {

@@ -26,6 +26,9 @@ const LATE_TICK_FACTOR: u32 = 3;
 /// A shorter suspend fits in the margin of any lease.
 const MAX_SUSPEND: Duration = Duration::from_millis(20);
 
+/// How long a heartbeat waits for the leader to apply what is committed. A longer wait would use up a bounded lease.
+const APPLY_TIMEOUT: Duration = Duration::from_millis(100);
+
 /// Liveness state of the leader. Empty on other members.
 #[derive(Default)]
 pub(crate) struct Leader {
@@ -62,7 +65,14 @@ struct Store {
 
 impl Leader {
     /// Grants or denies a lease.
-    pub(crate) fn handle_heartbeat(&self, core: &Core, heartbeat: &HeartbeatRequest) -> Renewal {
+    pub(crate) async fn handle_heartbeat(&self, core: &Core, heartbeat: &HeartbeatRequest) -> Renewal {
+        // A lease counts from when its heartbeat was sent, so entries that are committed later do not matter.
+        let on_arrival = core.leader_state();
+        if let Some(leader) = on_arrival.as_ref().filter(|leader| core.published.applied() < leader.committed)
+        {
+            core.env.timeout(APPLY_TIMEOUT, core.published.wait_applied(leader.committed)).await;
+        }
+
         if let SessionState::Retired(by) = core.published.view().session_state(heartbeat.session) {
             count(&core.counters.heartbeats_refused);
             if by == RetiredBy::Replaced {
@@ -78,7 +88,7 @@ impl Leader {
             return HeartbeatResponse::Ended(by).into();
         }
         let ahead = self.compare(core, heartbeat);
-        match self.grant_lease(core, heartbeat) {
+        match self.grant_lease(core, heartbeat, on_arrival) {
             Ok((length, age, try_store)) => {
                 count(&core.counters.heartbeats_answered);
                 let response = HeartbeatResponse::Granted { length, ahead, try_store };
@@ -111,14 +121,15 @@ impl Leader {
         &self,
         core: &Core,
         heartbeat: &HeartbeatRequest,
+        on_arrival: Option<LeaderState>,
     ) -> Result<(Duration, Duration, bool), &'static str> {
         let now = Moment::now(&core.env);
         let mut term = self.term.lock();
         let term = term.as_mut().ok_or("not the leader, or only just elected")?;
         let leader = core.leader_state().ok_or("not the leader")?;
-        if leader.term != term.number {
-            return Err("the leader was only just elected");
-        }
+        let on_arrival =
+            on_arrival.filter(|earlier| earlier.term == term.number && leader.term == term.number);
+        let on_arrival = on_arrival.ok_or("the leader was only just elected")?;
 
         let evict_after = eviction_timeout(&core.published.view(), heartbeat.session);
         let length = lease_length(evict_after.ok_or("the session is not registered")?);
@@ -135,8 +146,8 @@ impl Leader {
         if core.consistency.status() != ConsistencyStatus::Sound {
             return Err("metadata state has diverged");
         }
-        // The leader must have applied all committed entries, including one of its own term.
-        if !leader.own_term_committed || core.published.applied() < leader.committed {
+        // The leader must have applied all entries that were committed on arrival, including one of its own term.
+        if !on_arrival.own_term_committed || core.published.applied() < on_arrival.committed {
             return Err("the leader has not applied all committed entries");
         }
         // Resumed from suspend and not ticked yet, so any confirmation is stale.

@@ -208,7 +208,7 @@ impl Lease {
         let leader = self.core.leader()?;
         let heartbeat = self.heartbeat(session);
         let Renewal { response, confirmation_age, report } = if leader == self.core.me.member {
-            self.core.liveness.handle_heartbeat(&self.core, &heartbeat)
+            self.core.liveness.handle_heartbeat(&self.core, &heartbeat).await
         } else {
             let renewal = self.request(leader, heartbeat, interval * 2).await;
             renewal.unwrap_or_else(|why| HeartbeatResponse::Denied { why, ahead: None }.into())

@@ -96,17 +96,15 @@ async fn handle(core: Arc<Core>, sender: Sender, request: Request<Incoming>) -> 
         ARCHIVE_PATH => respond(&core, request, async |index| handle_archive(&core, index).await).await,
         "/heartbeat" => {
             respond(&core, request, async |beat| {
-                Ok::<_, String>(core.liveness.handle_heartbeat(&core, &beat).response)
+                Ok::<_, String>(core.liveness.handle_heartbeat(&core, &beat).await.response)
             })
             .await
         }
         RENEW_PATH => {
             respond(&core, request, async |(beat, report)| {
                 core.health.receive(report);
-                Ok(Renewal {
-                    report: Some(health::report(&core)),
-                    ..core.liveness.handle_heartbeat(&core, &beat)
-                })
+                let renewal = core.liveness.handle_heartbeat(&core, &beat).await;
+                Ok(Renewal { report: Some(health::report(&core)), ..renewal })
             })
             .await
         }

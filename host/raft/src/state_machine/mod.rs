@@ -75,7 +75,8 @@ pub(crate) struct StateMachine {
     last_fetch: Option<Duration>,
     last_applied: Option<LogId>,
     membership: StoredMembership,
-    /// Time spent in policies since the last snapshot request; `None` if none was called.
+    /// CPU time of the entries that called a policy since the last snapshot; `None` if none did since the last
+    /// request for one.
     placing: Option<Duration>,
     /// The activation under which the default policy has last placed a stream here, so that it is compiled.
     warm_activation: Option<u64>,
@@ -83,6 +84,8 @@ pub(crate) struct StateMachine {
 
 /// Policy time that triggers a snapshot, because a restart repeats all calls since the last one.
 const MAX_REPLAY_TIME: Duration = Duration::from_secs(1);
+/// The default policy decides this many commands in less time than a busy node takes to change threads.
+const MAX_QUICK_COMMANDS: usize = 8;
 
 impl StateMachine {
     /// Opens the snapshot of a data directory. Blocks. It must reach where the log begins.
@@ -213,6 +216,8 @@ impl StateMachine {
         let placement = self.placement.clone();
         #[cfg(feature = "faults")]
         let (entry, placement) = planted::diverge(self.node, entry, placement).await;
+        // Only a fail point takes time up to here. It stands for a slow policy.
+        let delay = policy_engine.map(|_| self.env.clock.monotonic().saturating_sub(began));
         // A panic must stop the member, not only a task that others wait for.
         let work = move || {
             catch_unwind(AssertUnwindSafe(|| {
@@ -221,12 +226,12 @@ impl StateMachine {
             }))
         };
 
-        let result = match policy_engine {
-            Some(_) => {
-                let result = if is_quick { work() } else { self.env.blocking(work).await };
+        let result = match delay {
+            Some(delay) => {
+                let (result, cpu_time) = self.run_placement(work, is_quick).await;
                 let took = self.env.clock.monotonic().saturating_sub(began);
                 add(&self.counters.placing_micros, took.as_micros() as u64);
-                self.placing = Some(self.placing.unwrap_or_default() + took);
+                self.placing = Some(self.placing.unwrap_or_default() + delay + cpu_time);
                 result
             }
             None => work(),
@@ -260,9 +265,23 @@ impl StateMachine {
         Ok(outcomes)
     }
 
-    /// One call of the default policy takes less time than a change of threads.
+    /// Runs `work`, and measures its CPU time. A replay would not repeat the waits of an overloaded node.
+    async fn run_placement<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+        is_quick: bool,
+    ) -> (T, Duration) {
+        let clock = self.env.clock.clone();
+        let measured = move || {
+            let began = clock.thread_time();
+            let result = work();
+            (result, clock.thread_time().saturating_sub(began))
+        };
+        if is_quick { measured() } else { self.env.blocking(measured).await }
+    }
+
     fn is_quick_placement(&self, entry: &metadata::Entry) -> bool {
-        matches!(entry, metadata::Entry::Batch(batch) if batch.commands.len() == 1)
+        matches!(entry, metadata::Entry::Batch(batch) if batch.commands.len() <= MAX_QUICK_COMMANDS)
             && self.warm_activation == Some(self.state.active_policy().index)
     }
 
@@ -390,6 +409,7 @@ impl RaftStateMachine<Config> for StateMachine {
     async fn get_snapshot_builder(&mut self) -> Builder {
         // Raft builds one snapshot at a time, so the previous flush is complete.
         self.rebase();
+        self.placing = self.placing.map(|_| Duration::ZERO);
         Builder {
             env: self.env.clone(),
             fatal: self.log.fatal().clone(),
