@@ -1,13 +1,14 @@
 """Cases for particular ways to exhaust a node's memory."""
 
 import asyncio
+import json
 import time
 from collections.abc import Callable
 from contextlib import closing
 
 from background import Background, background
 from behaviours import Turn, run_client, stalled
-from caller import Producer
+from caller import Caller, Producer
 from follower import Follower
 from http1 import Http1Pool
 from kinds import NDJSON, SMALL
@@ -141,6 +142,67 @@ class UnsentBytes(BusyStream):
             await asyncio.sleep(0.1)
 
 
+class PushedAppends(BusyStream):
+    """The owner pushes small appends to another node, where each stream has one reader. Most of them stall."""
+
+    is_forwarded = True
+    content_type = BINARY
+    streams = 400
+    appends = 180
+    size = 4_000
+
+    async def prepare(self, nodes: Nodes) -> None:
+        caller = nodes.caller()
+        names = [f"/pushed/{number}" for number in range(self.streams)]
+        self.producers = [await asyncio.to_thread(Producer, caller, name, self.content_type) for name in names]
+        self.piece = letters(self.size)
+        self.reader_time = 2 * nodes.patience
+
+    def write_batches(self, caller: Caller) -> None:
+        """Repeats a batch until all its entries are stored. Their sequence numbers make that safe."""
+        for sequence in range(self.appends):
+            headers = {
+                "content-type": self.content_type,
+                "producer-id": "overload",
+                "producer-epoch": "0",
+                "producer-seq": str(sequence),
+            }
+            entry = {"headers": headers, "text": self.piece.decode()}
+            body = "\n".join(json.dumps({"stream": str(number), **entry}) for number in range(self.streams))
+            for _ in range(caller.patience):
+                results = caller.call("POST", "/pushed/__ds/appends", dict(NDJSON), body.encode()).body.splitlines()
+                if all(json.loads(result)["status"] < 300 for result in results):
+                    break
+                time.sleep(1)
+            self.tally.offered += self.streams * self.size
+
+    async def run(self, nodes: Nodes, hold: Hold) -> None:
+        first, *others = self.producers
+        with Dialer(nodes.entry.port) as dialer:
+            async with background() as tasks:
+                pool = Http1Pool(dialer)
+                quick = Follower(0, first, first.tail, self.piece * self.appends, is_slow=False)
+                tasks.start(quick.run(pool, self.tally))
+                for client, producer in enumerate(others, 1):
+                    tasks.start(self.stall(pool, client, producer))
+                if not await self.becomes_true(lambda: self.tally.statuses[200] >= self.streams):
+                    self.failures.append("the node did not admit all readers")
+
+                await asyncio.to_thread(self.write_batches, nodes.caller())
+                await hold()
+                if not await self.becomes_true(lambda: quick.is_complete):
+                    self.failures.append(f"the quick reader got {quick.position} of {len(quick.expected)} bytes")
+
+        pushes = await asyncio.to_thread(nodes.entry.metric, "headwater_fanout_pushes_total")
+        self.notes.append(f"the owner pushed {pushes:,.0f} appends")
+        if not pushes:
+            self.failures.append("no append was pushed")
+
+    async def stall(self, pool: Http1Pool, client: int, producer: Producer) -> None:
+        request = Request("GET", f"{producer.name}?offset={producer.tail}&live=sse")
+        await run_client(pool, client, lambda _: request, stalled, self.tally)
+
+
 class AbandonedBatches(Load):
     """A small batch starts many entries, whose memory must stay reserved after their client has left."""
 
@@ -202,4 +264,5 @@ NAMED: dict[str, Callable[[], Load]] = {
     "slow-binary-sse-readers": SlowBinarySseReaders,
     "abandoned-batches": AbandonedBatches,
     "unsent-bytes": UnsentBytes,
+    "pushed-appends": PushedAppends,
 }
