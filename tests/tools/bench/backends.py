@@ -29,7 +29,7 @@ PATIENCE = 90
 
 @dataclass(frozen=True)
 class Load:
-    """The last arguments of backend.mjs."""
+    """The last arguments of backend.mjs and follow.mjs."""
 
     replies: int
     tokens_per_second: int
@@ -82,20 +82,25 @@ async def on_headwater(settings: Settings, language: str, load: Load) -> Row:
         return await measure(testbed, writer, node.url, {"server": node.process.pid}, load)
 
 
+async def start_redis(testbed: Testbed) -> tuple[str, int]:
+    """Returns its URL and its process id."""
+    port = free_port()
+    command = ["redis-server", "--bind", LOOPBACK, "--port", str(port), "--dir", str(testbed.path)]
+    server = testbed.spawn("redis", [*command, "--appendonly", "yes", "--appendfsync", "always", "--save", ""], port)
+    while "Ready to accept connections" not in server.log.read_text():
+        if server.process.poll() is not None:
+            raise RuntimeError(f"redis-server did not become ready: see {server.log}")
+        await asyncio.sleep(0.02)
+    return f"redis://{LOOPBACK}:{port}", server.process.pid
+
+
 async def on_redis(language: str, load: Load) -> Row:
     with Testbed() as testbed:
-        port = free_port()
-        command = ["redis-server", "--bind", LOOPBACK, "--port", str(port), "--dir", str(testbed.path)]
-        server = testbed.spawn("redis", [*command, "--appendonly", "yes", "--appendfsync", "always", "--save", ""], port)
-        while "Ready to accept connections" not in server.log.read_text():
-            if server.process.poll() is not None:
-                raise RuntimeError(f"redis-server did not become ready: see {server.log}")
-            await asyncio.sleep(0.02)
-        url = f"redis://{LOOPBACK}:{port}"
+        url, server = await start_redis(testbed)
         writer = Role(testbed, WRITERS[language], "write", url, load)
         relay = Role(testbed, NODE, "relay", url, load)
         read_url = f"http://{LOOPBACK}:{(await relay.stage())['port']}"
-        return await measure(testbed, writer, read_url, {"server": server.process.pid, "relay": relay.process.pid}, load)
+        return await measure(testbed, writer, read_url, {"server": server, "relay": relay.process.pid}, load)
 
 
 def backends(settings: Settings) -> list[str]:

@@ -17,6 +17,7 @@ import chats
 import detector
 import disk
 import failover
+import following
 import footprint
 import forwarding
 import history
@@ -102,6 +103,7 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[LabelledRow]]] = {
     "replies": replies.times,
     "backend-cpu": backends.beside_redis,
     "backend-capacity": backends.capacity,
+    "backend-follow": following.beside_redis,
     "backend-latency": replies.with_and_without_batches,
     "job-memory": jobs.memory,
     "failover-disk": partial(failover.rounds, failover.kill, "disk"),
