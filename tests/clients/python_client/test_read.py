@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 import httpx
 import pytest
 from headwater_client import AsyncHeadwater, HeadwaterError
+from headwater_client._events import Batch, EventParser
 
 from faults import NEVER, Model, Network, fails_with, plain, source, stored, until
 from servers import TOKEN, Cluster
@@ -176,3 +177,17 @@ async def test_a_reader_outwaits_its_clients_late_create(watched: AsyncHeadwater
     await reply
     with fails_with("not-found"):
         await anext(aiter(watched.read(f"{name}/other", wait_for=0.01)))
+
+
+@pytest.mark.parametrize("newline", ["\n", "\r\n", "\r"])
+def test_events_may_be_cut_anywhere(newline: str) -> None:
+    text = (
+        ': comment\n\nevent: data\ndata:["é\u2028😀",\ndata: 1]\n\nevent:data\ndata:[[2]]\n\n'
+        'event: control\ndata:{"streamNextOffset":"7"}\nid:7\n\nevent: data\ndata:[3]\n\n'
+    )
+    body = text.replace("\n", newline).encode()
+    response = httpx.Response(200, headers={"Content-Type": "text/event-stream"})
+    for size in range(1, len(body) + 1):
+        parser = EventParser("read", response)
+        batches = [batch for start in range(0, len(body), size) for batch in parser.feed(body[start : start + size])]
+        assert batches == [Batch(["é\u2028😀", 1, [2]], "7", None, None)]

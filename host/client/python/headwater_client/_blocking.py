@@ -17,9 +17,10 @@ import httpx
 from ._background import Background, settle
 from ._client import AsyncHeadwater
 from ._errors import HeadwaterError, invalid_argument
+from ._events import Batch
 from ._logs import logger
 from ._protocol import stream_path
-from ._reader import AsyncReader, Batch, Position
+from ._reader import AsyncReader, Position
 from ._relay import Relay, Source
 from ._sender import DEFAULT_DELAY
 from ._types import Ending, History, StreamInfo

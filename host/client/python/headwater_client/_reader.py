@@ -1,32 +1,19 @@
 """Follows a stream over server-sent events, and resumes after a break without a gap or a duplicate."""
 
 import asyncio
-import json
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from contextlib import aclosing
-from dataclasses import dataclass
 from typing import Any
 
 import httpx
-from httpx_sse import EventSource
 
 from ._connection import Connection, Request
-from ._errors import HeadwaterError, bad_response, invalid_argument
-from ._protocol import decode
+from ._errors import HeadwaterError, invalid_argument
+from ._events import Batch, EventParser
 from ._types import Reason
 
 _RECONNECT_INTERVAL = 0.25
-
-
-@dataclass(frozen=True)
-class Batch:
-    """A control event, and the messages since the previous one."""
-
-    messages: list[Any]
-    offset: str
-    cursor: str | None
-    reason: Reason | None
 
 
 class Position:
@@ -99,48 +86,30 @@ async def _follow(
                 continue
             raise
         is_awaited = False
+        batch = None
+        failure = None
         try:
-            async with aclosing(_batches(request.action, response)) as batches:
-                async for batch in batches:
-                    await connection.reads.enter()
+            parser = EventParser(request.action, response)
+            async for chunk in response.aiter_bytes():
+                await connection.reads.enter()
+                for batch in parser.feed(chunk):
                     yield batch
                     if batch.reason is not None:
                         return
-                    query = {"offset": batch.offset, "live": "sse"}
-                    if batch.cursor is not None:
-                        query["cursor"] = batch.cursor
-                    backoff = connection.backoff(is_under_way=True)
-            continue
+            if batch is None:
+                raise httpx.ReadError("the response ended before its first control event")
         except httpx.RequestError as cause:
             failure = connection.broken(request, connection.node_of(response), cause)
         finally:
             await connection.finish(response)
-        await backoff.wait(failure)
 
-
-async def _batches(action: str, response: httpx.Response) -> AsyncGenerator[Batch, None]:
-    """Holds back messages until their control event, which has the offset to resume from."""
-    if not response.headers.get("Content-Type", "").startswith("text/event-stream"):
-        raise bad_response(action, response)
-    messages: list[Any] = []
-    has_control_event = False
-    async for event in EventSource(response).aiter_sse():
-        if event.event == "data":
-            messages += decode(action, response, event.data)
-        elif event.event == "control":
-            try:
-                control = json.loads(event.data)
-                offset = control["streamNextOffset"]
-            except (ValueError, TypeError, KeyError) as error:
-                raise bad_response(action, response) from error
-            reason: Reason | None = None
-            if control.get("streamClosed"):
-                reason = control.get("closeReason") or "completed"
-            yield Batch(messages, offset, control.get("streamCursor"), reason)
-            messages = []
-            has_control_event = True
-    if not has_control_event:
-        raise httpx.ReadError("the response ended before its first control event")
+        if batch is not None:
+            query = {"offset": batch.offset, "live": "sse"}
+            if batch.cursor is not None:
+                query["cursor"] = batch.cursor
+            backoff = connection.backoff(is_under_way=True)
+        if failure is not None:
+            await backoff.wait(failure)
 
 
 def _parse_offset(position: str) -> tuple[str, int]:

@@ -4,8 +4,8 @@ import { HeadwaterError, NotRouted, type Refusal } from "./errors.js"
 import { Identities } from "./identity.js"
 import { Retries, type Patience, type RequestOptions } from "./retry.js"
 import type { Route, Target } from "./routes.js"
-import { abort, throwIfAborted } from "./signals.js"
-import { abortable, checkDuration, startTimeout } from "./time.js"
+import { throwIfAborted } from "./signals.js"
+import { checkDuration, Silence } from "./time.js"
 
 /** Longer than the server's own deadline for a request, which is 10 s. */
 const TIMEOUT = 15
@@ -110,6 +110,11 @@ export class Attempt {
   #decoder: TextDecoder | undefined
   #body: Body | undefined
   #isComplete = false
+  readonly #silence = new Silence(() => this.#fail(this.unreachable(`no response within ${this.#limit} s`)))
+  /** The seconds that the current wait may take, and how to end it. */
+  #limit = 0
+  #reject: ((failure: Error) => void) | undefined
+  #failure: Error | undefined
 
   constructor(http: Http, call: Call) {
     this.#http = http
@@ -122,7 +127,7 @@ export class Attempt {
   async start(): Promise<Response> {
     const { action, method, path, query = {}, body, signal, init } = this.#call
     throwIfAborted(signal)
-    this.target = await this.#within(this.#timeout, this.#http.route.target())
+    this.target = await this.#within(this.#timeout, this.#http.route.target(), (error) => error as Error)
 
     const url = new URL(this.target.base + path)
     for (const [key, value] of Object.entries(query)) {
@@ -133,7 +138,7 @@ export class Attempt {
     const send = this.#http.options.fetch ?? fetch
     // Without `no-store`, Chromium makes a second reader of the same URL wait for the first.
     const sent = send(url.href, { method, headers, body, cache: "no-store", signal: this.#controller.signal, ...init })
-    const response = await this.#fromNetwork(this.#timeout, sent)
+    const response = await this.#within(this.#timeout, sent)
     this.#http.identities.observe(this.target, response.headers)
     this.#body = bodyOf(response)
     this.#isComplete = !this.#body
@@ -144,7 +149,7 @@ export class Attempt {
   /** Returns the next part of the body, or undefined at its end. The server may be silent for `grace` seconds more. */
   async read(grace = 0): Promise<string | undefined> {
     if (!this.#body) return undefined
-    const { done, value } = await this.#fromNetwork(this.#timeout + grace, this.#body.read())
+    const { done, value } = await this.#within(this.#timeout + grace, this.#body.read())
     this.#isComplete = done
     if (done) return undefined
     return typeof value === "string" ? value : (this.#decoder ??= new TextDecoder()).decode(value, { stream: true })
@@ -159,7 +164,8 @@ export class Attempt {
   /** Drops the connection, unless the response is complete. */
   readonly close = (): void => {
     this.#call.signal?.removeEventListener("abort", this.close)
-    if (!this.#isComplete) this.#controller.abort()
+    this.#silence.close()
+    if (!this.#isComplete) this.#fail(this.unreachable("the request was dropped"))
   }
 
   unreachable(problem: string, cause?: unknown): HeadwaterError {
@@ -167,23 +173,30 @@ export class Attempt {
     return new HeadwaterError("unreachable", `cannot ${this.#call.action}: ${server}: ${problem}`, { cause })
   }
 
-  #fromNetwork<T>(seconds: number, promise: Promise<T>): Promise<T> {
-    const described = promise.catch((error: unknown) => {
-      // Node says only "fetch failed", and has the reason in `cause`.
-      const { message, cause } = Object(error) as { message?: string; cause?: { message?: string; code?: string } }
-      throw this.unreachable(cause?.message || cause?.code || message || "the request failed", error)
-    })
-    return this.#within(seconds, described)
+  readonly #describe = (error: unknown): HeadwaterError => {
+    // Node says only "fetch failed", and has the reason in `cause`.
+    const { message, cause } = Object(error) as { message?: string; cause?: { message?: string; code?: string } }
+    return this.unreachable(cause?.message || cause?.code || message || "the request failed", error)
   }
 
-  async #within<T>(seconds: number, promise: Promise<T>): Promise<T> {
-    const cancel = startTimeout(seconds, () => {
-      abort(this.#controller, this.unreachable(`no response within ${String(seconds)} s`))
+  #fail(failure: Error): void {
+    this.#failure ??= failure
+    this.#reject?.(this.#failure)
+    this.#controller.abort()
+  }
+
+  /** Throws after the time or a close, even if the promise never settles. */
+  #within<T>(seconds: number, promise: Promise<T>, describe: (error: unknown) => Error = this.#describe): Promise<T> {
+    return new Promise((resolve, reject) => {
+      this.#limit = seconds
+      this.#reject = reject
+      if (this.#failure) reject(this.#failure)
+      else this.#silence.begin(seconds)
+      const succeed = (value: T) => {
+        this.#silence.end()
+        resolve(value)
+      }
+      promise.then(succeed, (error: unknown) => reject(describe(error)))
     })
-    try {
-      return await abortable(promise, this.#controller.signal)
-    } finally {
-      cancel()
-    }
   }
 }

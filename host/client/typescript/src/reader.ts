@@ -26,12 +26,16 @@ export interface Reader<T = unknown> extends AsyncIterable<T> {
   readonly reason: Reason | undefined
 }
 
-interface Batch {
-  messages: unknown[]
+interface Control {
   streamNextOffset: string
   streamCursor?: string
   streamClosed?: boolean
   closeReason?: Reason
+}
+
+interface Batch {
+  messages: unknown[]
+  control: Control
 }
 
 const WAIT_FOR = 5
@@ -84,14 +88,27 @@ export class StreamReader<T> implements Reader<T> {
       const query = { offset: this.#start, live: "sse", cursor: this.#cursor }
       const attempt = new Attempt(this.#http, { action: this.#action, method: "GET", path: this.#path, query, signal })
       try {
-        for await (const batch of this.#receive(attempt)) {
-          retries = this.#http.retries("underWay")
-          yield* this.#deliver(batch)
-          if (batch.streamClosed) {
-            this.reason = batch.closeReason ?? "completed"
-            return
+        const { headers } = await attempt.start()
+        if (!headers.get("content-type")?.startsWith("text/event-stream")) throw badResponse(this.#action)
+        const parse = batchParser(this.#action)
+        let hasProgressed = false
+        // A message passes no other generator, to save CPU time.
+        for (let text = await attempt.read(KEEP_ALIVE); text !== undefined; text = await attempt.read(KEEP_ALIVE)) {
+          for (const batch of parse(text)) {
+            if (!hasProgressed) retries = this.#http.retries("underWay")
+            hasProgressed = true
+            for (const message of this.#fresh(batch)) {
+              throwIfAborted(signal)
+              this.#advance(batch)
+              yield message as T
+            }
+            if (batch.control.streamClosed) {
+              this.reason = batch.control.closeReason ?? "completed"
+              return
+            }
           }
         }
+        if (!hasProgressed) throw attempt.unreachable("the response ended early")
       } catch (error) {
         // Any other offset was issued by the stream, which must have been deleted since.
         const mayAppear = ["-1", "now"].includes(this.offset) && now() < waitUntil
@@ -103,48 +120,51 @@ export class StreamReader<T> implements Reader<T> {
     }
   }
 
-  /** Yields data only with its control event. Without that offset, the next connection would repeat the data. */
-  async *#receive(attempt: Attempt): AsyncGenerator<Batch, void> {
-    const response = await attempt.start()
-    if (!response.headers.get("content-type")?.startsWith("text/event-stream")) throw badResponse(this.#action)
-    const events: EventSourceMessage[] = []
-    const parser = createParser({ onEvent: (event) => events.push(event) })
-    let arrays: unknown[][] = []
-    let progressed = false
-    for (let text = await attempt.read(KEEP_ALIVE); text !== undefined; text = await attempt.read(KEEP_ALIVE)) {
-      parser.feed(text)
-      for (const { event, data } of events.splice(0)) {
-        const value = parseJson(data)
-        if (event === "data") {
-          if (!Array.isArray(value)) throw badResponse(this.#action)
-          arrays.push(value)
-        } else if (event === "control") {
-          const batch = { ...(value as Batch), messages: arrays.flat() }
-          if (typeof batch.streamNextOffset !== "string") throw badResponse(this.#action)
-          arrays = []
-          progressed = true
-          yield batch
-        }
-      }
-    }
-    if (!progressed) throw attempt.unreachable("the response ended early")
-  }
-
-  *#deliver({ messages, streamNextOffset, streamCursor }: Batch): Generator<T, void> {
-    this.#cursor = streamCursor
-    const fresh = messages.slice(this.#skip)
+  /** Moves the position past a batch's messages that were yielded before, and returns the others. */
+  #fresh({ messages, control }: Batch): unknown[] {
+    this.#cursor = control.streamCursor
+    const fresh = this.#skip === 0 ? messages : messages.slice(this.#skip)
     if (fresh.length === 0) {
-      this.#start = streamNextOffset
+      this.#start = control.streamNextOffset
       this.#skip -= messages.length
     }
-    for (const message of fresh) {
-      throwIfAborted(this.#options.signal)
-      this.#skip += 1
-      if (this.#skip === messages.length) {
-        this.#start = streamNextOffset
-        this.#skip = 0
-      }
-      yield message as T
+    return fresh
+  }
+
+  /** Moves the position past one of the batch's messages. */
+  #advance({ messages, control }: Batch): void {
+    this.#skip += 1
+    if (this.#skip < messages.length) return
+    this.#start = control.streamNextOffset
+    this.#skip = 0
+  }
+}
+
+/**
+ * Returns a function from the next part of a response to the batches that it completes. Data counts only with its
+ * control event. Without that offset, the next connection would repeat the data.
+ */
+function batchParser(action: string): (text: string) => Batch[] {
+  let batches: Batch[] = []
+  let messages: unknown[] = []
+
+  function onEvent({ event, data }: EventSourceMessage) {
+    const value = parseJson(data)
+    if (event === "data") {
+      if (!Array.isArray(value)) throw badResponse(action)
+      messages = messages.length === 0 ? value : messages.concat(value)
+    } else if (event === "control") {
+      const control = Object(value) as Control
+      if (typeof control.streamNextOffset !== "string") throw badResponse(action)
+      batches.push({ messages, control })
+      messages = []
     }
+  }
+
+  const parser = createParser({ onEvent })
+  return (text) => {
+    batches = []
+    parser.feed(text)
+    return batches
   }
 }

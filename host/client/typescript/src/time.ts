@@ -39,11 +39,44 @@ export function startTimeout(seconds: number, callback: () => void): () => void 
   }
 }
 
+/** Limits a series of waits with one timer, because a timer for each would cost a reader more than its parsing. */
+export class Silence {
+  readonly #onTimeout: () => void
+  #deadline: number | undefined
+  #cancel: (() => void) | undefined
+
+  constructor(onTimeout: () => void) {
+    this.#onTimeout = onTimeout
+  }
+
+  /** No wait may have a shorter limit than the one before. */
+  begin(seconds: number): void {
+    this.#deadline = now() + seconds
+    this.#cancel ??= startTimeout(seconds, this.#check)
+  }
+
+  end(): void {
+    this.#deadline = undefined
+  }
+
+  close(): void {
+    this.#cancel?.()
+  }
+
+  readonly #check = (): void => {
+    this.#cancel = undefined
+    if (this.#deadline === undefined) return
+    const left = this.#deadline - now()
+    if (left > 0) this.#cancel = startTimeout(left, this.#check)
+    else this.#onTimeout()
+  }
+}
+
 /** Throws the signal's reason as soon as it is aborted, even if the promise never settles. */
 export function abortable<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
   return new Promise((resolve, reject) => {
     function abort() {
-      reject(abortReason(signal) as Error)
+      reject(abortReason(signal))
     }
     if (signal?.aborted) abort()
     signal?.addEventListener("abort", abort)
