@@ -45,13 +45,13 @@ fn batches_on_a_node() -> Result<()> {
 }
 
 #[test]
-fn the_connections_of_batches() -> Result<()> {
+fn the_connections_that_bypass_httpx() -> Result<()> {
     pytest("test_direct.py")
 }
 
 #[test]
-fn batches_on_uvloop() -> Result<()> {
-    pytest("--uvloop test_contract.py test_sender.py test_direct.py test_batches.py")
+fn batches_and_reads_on_uvloop() -> Result<()> {
+    pytest("--uvloop test_contract.py test_sender.py test_direct.py test_batches.py test_read.py")
 }
 
 #[test]

@@ -58,6 +58,11 @@ fn the_client_batches_and_falls_back() {
 }
 
 #[test]
+fn the_client_reads_through_the_connection_pool_of_node() {
+    run(check("replies/pool.js", &[]));
+}
+
+#[test]
 fn batches_survive_proxies_and_freezes() {
     run(check("replies/batches.js", &[]));
 }

@@ -1,6 +1,7 @@
-"""The connections that carry batches and appends without httpx, against a server that sends scripted bytes."""
+"""The connections that bypass httpx, against a server that sends scripted bytes."""
 
 import asyncio
+import json
 import os
 import re
 import socket
@@ -15,7 +16,7 @@ import httpx
 import pytest
 from headwater_client import AsyncHeadwater, HeadwaterError
 
-from faults import MOVES_THE_CLOCK, NEVER, PATIENCE, fails_with
+from faults import MOVES_THE_CLOCK, NEVER, PATIENCE, fails_with, until
 
 pytestmark = pytest.mark.anyio
 
@@ -213,3 +214,60 @@ async def test_a_slow_event_loop_causes_no_timeout(monkeypatch: pytest.MonkeyPat
         await streams.append("/a", 2)
         counter.cancel()
     assert (len(server.batches), server.singles) == ((0, 3) if delay is None else (1, 1))
+
+
+EVENTS = b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n"
+
+
+def event(message: object, offset: int, is_last: bool = False) -> bytes:
+    control = json.dumps({"streamNextOffset": str(offset), "streamClosed": is_last})
+    return f"event: data\ndata:{json.dumps([message])}\n\nevent: control\ndata:{control}\n\n".encode()
+
+
+async def test_a_slow_consumer_pauses_its_socket() -> None:
+    """The 64 MB exceed the kernel's buffers."""
+    count = 640
+    sent = 0
+
+    async def flood(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        nonlocal sent
+        with closing(writer):
+            await reader.readuntil(b"\r\n\r\n")
+            writer.write(EVENTS)
+            for sent in range(1, count + 1):
+                writer.write(event([sent, "x" * 100_000], sent, sent == count))
+                await writer.drain()
+
+    async with await asyncio.start_server(flood, "127.0.0.1") as server:
+        url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        async with AsyncHeadwater(url, timeout=NEVER, retry_for=0) as streams:
+            numbers = []
+            async for number, _ in streams.read("/a"):
+                numbers.append(number)
+                if number == 1:
+                    for _ in range(5000):
+                        await asyncio.sleep(0)
+                    assert sent < count
+    assert numbers == list(range(1, count + 1))
+
+
+async def test_a_reader_leaves_a_silent_socket(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("headwater_client._connection._KEEP_ALIVE_INTERVAL", 0)
+    heads: list[bytes] = []
+    closed = 0
+
+    async def send_one(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        nonlocal closed
+        with closing(writer), suppress(ConnectionError):
+            heads.append(await reader.readuntil(b"\r\n\r\n"))
+            offset = 2 if b"offset=1" in heads[-1] else 1
+            writer.write(EVENTS + event(offset, offset, offset == 2))
+            await reader.read()
+        closed += 1
+
+    async with await asyncio.start_server(send_one, "127.0.0.1") as server:
+        url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        async with AsyncHeadwater(url, timeout=0.2, retry_for=NEVER) as streams:
+            assert [message async for message in streams.read("/a")] == [1, 2]
+            await until(lambda: closed == len(heads))
+    assert b"User-Agent: headwater-client" in heads[0]

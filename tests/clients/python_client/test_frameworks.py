@@ -144,7 +144,7 @@ class Handler(logging.Handler):
         logged.set()
 
 logging.basicConfig(handlers=[Handler()])
-_direct.Direct.post = None
+_direct.Direct.send = None
 streams.append(name, "message")
 logged.wait()
 assert sorted(streams.history(name).messages) == ["WARNING", "message"]

@@ -1,9 +1,12 @@
 // The cases that the Python and Rust clients run too. See ../contract/README.md.
 import assert from "node:assert/strict"
 import { readFileSync } from "node:fs"
+import { createServer } from "node:http"
+import { text as readText } from "node:stream/consumers"
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises"
 import { format } from "node:util"
-import { check, gate, Headwater, HeadwaterError, inRepository, pass } from "./common.js"
+import { check, gate, Headwater, HeadwaterError, inRepository, pass, range } from "./common.js"
+import { listen } from "./servers.js"
 
 const HOUR = 3600
 const SOURCE_ERROR = new Error("the source has failed")
@@ -52,7 +55,7 @@ async function runRounds(streams, rounds) {
   delete performance.now
 }
 
-async function run({ call, options = {}, tokens, source: steps, exchanges, outcome, warnings = [], ...more }) {
+async function run({ call, options = {}, tokens, source: steps, exchanges, outcome, warnings = [], ...more }, connect) {
   const logged = []
   console.warn = (...parts) => logged.push(format(...parts))
   const expected = exchanges.map(({ request }) => request)
@@ -63,8 +66,12 @@ async function run({ call, options = {}, tokens, source: steps, exchanges, outco
     const line = `${init.method} ${url}`
     if (isRenewal(line) && !expected.some((request) => isRenewal(request.line)))
       return new Response(null, { status: 204 })
-    const { request, response } = exchanges[seen.length] ?? { request: {}, response: { status: 400 } }
-    seen.push(describe(line, init, request))
+    // On two connections, one of a round's requests may overtake the other.
+    const [first, second] = range(exchanges.length + 9).filter((index) => !seen[index])
+    const overtakes = call === "batch" && expected[first]?.line !== line && expected[second]?.line === line
+    const index = overtakes ? second : first
+    const { request, response } = exchanges[index] ?? { request: {}, response: { status: 400 } }
+    seen[index] = describe(line, init, request)
     if (response === "lost") throw new TypeError("the response was lost")
     if (response.after_source) await sourceEnded.then(nextTurn)
     return new Response(bodyOf(response), response)
@@ -83,11 +90,10 @@ async function run({ call, options = {}, tokens, source: steps, exchanges, outco
   }
 
   const streams = new Headwater({
-    url: ["http://one.test", "http://two.test"],
+    ...(await connect(fetch)),
     token: tokens && (() => tokens.shift() ?? gate()),
     timeout: options.timeout ?? HOUR,
     retryFor: options.retry_for ?? HOUR,
-    fetch,
   })
   const rest = { append: [1], write: [source, { closeAfter: 1 }] }[call] ?? []
   if (more.creates_first) await streams.create("/a")
@@ -98,7 +104,29 @@ async function run({ call, options = {}, tokens, source: steps, exchanges, outco
   warnings.forEach((part, index) => assert.ok(logged[index].includes(part), logged[index]))
 }
 
-for (const each of JSON.parse(readFileSync(inRepository("tests/clients/contract/cases.json")))) {
-  await check(each.name, () => run(each))
+/** Each returns the options of a client whose requests reach the function. */
+const TRANSPORTS = {
+  custom: (fetch) => ({ url: ["http://one.test", "http://two.test"], fetch }),
+  async default(respond) {
+    const server = createServer(async (request, response) => {
+      const { method, url, headers } = request
+      try {
+        const answer = await respond(`http:/${url}`, { method, headers, body: await readText(request) })
+        response.writeHead(answer.status, Object.fromEntries(answer.headers)).end(await answer.text())
+      } catch {
+        response.destroy()
+      }
+    })
+    const url = await listen(server)
+    return { url: [`${url}/one.test`, `${url}/two.test`] }
+  },
+}
+
+// Node loads its connection pool for the first request.
+await fetch(await listen(createServer((request, response) => response.end())))
+for (const [transport, connect] of Object.entries(TRANSPORTS)) {
+  for (const each of JSON.parse(readFileSync(inRepository("tests/clients/contract/cases.json")))) {
+    await check(`${transport}: ${each.name}`, () => run(each, connect))
+  }
 }
 await pass()

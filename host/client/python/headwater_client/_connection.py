@@ -4,9 +4,10 @@ import asyncio
 import inspect
 import random
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterable, Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace
 from email.utils import mktime_tz, parsedate_tz
+from typing import cast
 
 import httpx
 
@@ -45,8 +46,8 @@ class Request:
     """Selects the refusals that the caller handles, which are returned instead of raised."""
     is_live: bool = False
     """The body of a successful response is left for the caller, who must then call `Connection.finish`."""
-    is_frequent: bool = False
-    """A small POST, whose first attempt may bypass httpx."""
+    may_bypass: bool = False
+    """A small POST or a live read, whose first attempt may bypass httpx."""
 
 
 @dataclass(slots=True)
@@ -120,6 +121,7 @@ class Connection:
         retry_for: float | None,
         on_retry: Callable[[HeadwaterError], object] | None,
         http: httpx.AsyncClient | None,
+        may_bypass: bool,
     ) -> None:
         if isinstance(url, str) or not isinstance(url, Sequence):
             url = [url]
@@ -137,7 +139,7 @@ class Connection:
         self._connect_timeout = min(timeout, _CONNECT_TIMEOUT)
         self._direct: dict[str, Direct] = {}
         for node in self._urls:
-            if self._pool.tls is not None and not may_need_proxy(node):
+            if may_bypass and self._pool.tls is not None and not may_need_proxy(node):
                 self._direct[node] = Direct(node, self._pool.tls, self._connect_timeout)
         # The URLs that have identified themselves as Headwater.
         self._identified: set[str] = set()
@@ -193,7 +195,7 @@ class Connection:
 
     async def _send(self, request: Request, backoff: Backoff, first: Attempt | None) -> httpx.Response:
         has_renewed = False
-        attempt = first or await self._reach(request, backoff, may_bypass=request.is_frequent)
+        attempt = first or await self._reach(request, backoff, may_bypass=request.may_bypass)
         while True:
             response = attempt.response
             if response.is_success or request.accepts(response):
@@ -272,19 +274,20 @@ class Connection:
             may_bypass = False
 
     async def _try_direct(self, url: str, token: str, request: Request) -> httpx.Response | None:
-        """Returns `None` if httpx should send the request at once. It then reports any failure of the network."""
+        """Returns `None` if httpx should send the request at once."""
         if url not in self._direct:
             return None
         try:
-            async with time_limit(self.timeout):
+            async with time_limit(self._silence(request)):
                 response = await self._open_direct(url, token, request)
-                await self._read(response)
+                if not (request.is_live and response.is_success):
+                    await self._read(response)
             return response
-        except TimeoutError as cause:
-            # A second wait would keep the client on a dead node for twice as long.
-            raise httpx.TimeoutException("timed out") from cause
-        except NETWORK_ERRORS:
+        except httpx.ConnectError:
+            # Nothing was sent. httpx reports that too, unless the application has mocked it.
             return None
+        except NETWORK_ERRORS as cause:
+            raise httpx.TransportError(str(cause) or type(cause).__name__) from cause
         except Exception as cause:  # noqa: BLE001
             if self._direct:
                 self._close_direct()
@@ -292,9 +295,14 @@ class Connection:
             return None
 
     async def _open_direct(self, url: str, token: str, request: Request) -> httpx.Response:
-        response = await self._direct[url].post(request.path, _headers(request, token), request.body)
+        target = f"{request.path}?{httpx.QueryParams(request.query)}" if request.query else request.path
+        headers = _headers(request, token)
+        response = await self._direct[url].send(request.method, target, headers, request.body, self._silence(request))
         self._identify(url, response)
         return response
+
+    def _silence(self, request: Request) -> float:
+        return self.timeout + _KEEP_ALIVE_INTERVAL if request.is_live else self.timeout
 
     def _identify(self, url: str, response: httpx.Response) -> None:
         response.extensions["headwater_node"] = url
@@ -308,7 +316,7 @@ class Connection:
             await self.finish(response)
 
     async def _open(self, url: str, token: str, request: Request) -> httpx.Response:
-        silence = self.timeout + _KEEP_ALIVE_INTERVAL if request.is_live else self.timeout
+        silence = self._silence(request)
         http = self._pool.acquire()
         try:
             message = http.build_request(
@@ -343,6 +351,13 @@ async def _send_with_connect_timeout(http: httpx.AsyncClient, message: httpx.Req
             return await http.send(message, stream=True, follow_redirects=False)
     except TimeoutError as cause:
         raise httpx.ConnectTimeout(f"no connection within {seconds} s") from cause
+
+
+def chunks_of(response: httpx.Response) -> AsyncIterable[bytes]:
+    """The body of a live response. Where it can, it skips the generators of httpx."""
+    if "headwater_http" in response.extensions or "Content-Encoding" in response.headers:
+        return response.aiter_bytes()
+    return cast(httpx.AsyncByteStream, response.stream)
 
 
 def is_outage(status: int) -> bool:

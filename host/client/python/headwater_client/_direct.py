@@ -1,7 +1,7 @@
-"""Sends batches and appends with h11 on the event loop's own sockets.
+"""Sends batches, appends and live reads with h11 on the event loop's own sockets.
 
 That takes about a third of the CPU time and of the loop's turns that httpx takes. It has no retries or proxies, so it
-makes only first attempts. The caller limits their time, and repeats them through httpx.
+makes only first attempts. The caller repeats them through httpx.
 """
 
 import asyncio
@@ -9,16 +9,16 @@ import ipaddress
 import ssl
 import time
 from collections import deque
-from collections.abc import AsyncIterator
 from contextlib import suppress
 from socket import SOCK_STREAM
-from typing import cast
+from typing import Self, cast
 from urllib.request import getproxies
 from weakref import WeakSet
 
 import h11
 import httpx
 
+from ._pacer import wake
 from ._pool import IDLE_SECONDS
 from ._timeouts import time_limit
 
@@ -26,6 +26,8 @@ from ._timeouts import time_limit
 NETWORK_ERRORS = (OSError, h11.RemoteProtocolError, httpx.RequestError)
 # How long one address of a host is tried before the next is tried too.
 _HAPPY_EYEBALLS_DELAY = 0.25
+# When this much has arrived since the reader last waited, the socket pauses.
+_MAX_UNREAD = 64 << 10
 
 
 class Direct:
@@ -43,13 +45,17 @@ class Direct:
         self._sockets: WeakSet[_Socket] = WeakSet()
         self._idle: deque[_Socket] = deque()
 
-    async def post(self, path: str, headers: dict[str, str], body: bytes) -> httpx.Response:
-        """The caller must close the response."""
-        fields = [*self._headers, *headers.items(), ("Content-Length", str(len(body)))]
-        request = h11.Request(method="POST", target=self._base + path, headers=fields)
+    async def send(
+        self, method: str, target: str, headers: dict[str, str], body: bytes, silence: float
+    ) -> httpx.Response:
+        """The caller must close the response. `silence` limits each wait for a part of it."""
+        fields = [*self._headers, *headers.items()]
+        if method != "GET":
+            fields.append(("Content-Length", str(len(body))))
+        request = h11.Request(method=method, target=self._base + target, headers=fields)
         socket = await self._acquire()
         try:
-            head = await socket.request(request, body)
+            head = await socket.request(request, body, silence)
             return httpx.Response(head.status_code, headers=head.headers.raw_items(), stream=socket)
         except BaseException:
             socket.abort()
@@ -67,6 +73,14 @@ class Direct:
             if socket.is_usable():
                 return socket
             socket.abort()
+        try:
+            return await self._open()
+        except TimeoutError:
+            raise
+        except OSError as error:
+            raise httpx.ConnectError(str(error)) from error
+
+    async def _open(self) -> "_Socket":
         async with time_limit(self._connect_timeout) as timer:
             addresses = await _resolve(self._host, self._port)
             timer.start(self._connect_timeout)
@@ -123,14 +137,24 @@ class _Socket(asyncio.Protocol, httpx.AsyncByteStream):
         self._idle = idle
         self._idle_since = 0.0
         self._http = h11.Connection(h11.CLIENT)
-        self._received = asyncio.Event()
+        self._loop = asyncio.get_running_loop()
+        self._unread = 0
+        self._received: asyncio.Future[None] | None = None
+        self._silence = 0.0
+        self._deadline = 0.0
+        # One timer serves many waits.
+        self._timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
 
     def data_received(self, data: bytes) -> None:
         self._http.receive_data(data)
-        self._received.set()
+        self._unread += len(data)
+        if data and self._unread > _MAX_UNREAD:
+            self._transport.pause_reading()
+        if self._received is not None:
+            wake(self._received)
 
     def connection_lost(self, error: Exception | None) -> None:
         self.data_received(b"")
@@ -142,9 +166,11 @@ class _Socket(asyncio.Protocol, httpx.AsyncByteStream):
         return time.monotonic() - self._idle_since < IDLE_SECONDS
 
     def abort(self) -> None:
+        self._stop_timer()
         self._transport.abort()
 
-    async def request(self, head: h11.Request, body: bytes) -> h11.Response:
+    async def request(self, head: h11.Request, body: bytes, silence: float) -> h11.Response:
+        self._silence = silence
         # uvloop would raise a `RuntimeError`.
         if self._transport.is_closing():
             raise ConnectionResetError("the server closed the connection")
@@ -155,12 +181,19 @@ class _Socket(asyncio.Protocol, httpx.AsyncByteStream):
             pass
         return event
 
-    async def __aiter__(self) -> AsyncIterator[bytes]:
-        while isinstance(event := await self._next_event(), h11.Data):
-            yield bytes(event.data)
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> bytes:
+        event = await self._next_event()
+        if not isinstance(event, h11.Data):
+            raise StopAsyncIteration
+        return bytes(event.data)
 
     async def aclose(self) -> None:
         if self._http.our_state is h11.DONE and self._http.their_state is h11.DONE:
+            self._stop_timer()
+            self._resume()
             self._http.start_next_cycle()
             self._idle_since = time.monotonic()
             self._idle.append(self)
@@ -169,9 +202,32 @@ class _Socket(asyncio.Protocol, httpx.AsyncByteStream):
 
     async def _next_event(self) -> object:
         while (event := self._http.next_event()) is h11.NEED_DATA:
-            self._received.clear()
-            await self._received.wait()
+            self._resume()
+            self._deadline = self._loop.time() + self._silence
+            if self._timer is None:
+                self._timer = self._loop.call_later(self._silence, self._on_timer, self._deadline)
+            self._received = self._loop.create_future()
+            await self._received
         return event
+
+    def _resume(self) -> None:
+        if self._unread > _MAX_UNREAD and not self._transport.is_closing():
+            self._transport.resume_reading()
+        self._unread = 0
+
+    def _on_timer(self, deadline: float) -> None:
+        self._timer = None
+        if self._received is None or self._received.done():
+            return
+        if deadline < self._deadline:
+            self._timer = self._loop.call_at(self._deadline, self._on_timer, self._deadline)
+        else:
+            self._received.set_exception(TimeoutError(f"no data for {self._silence} s"))
+
+    def _stop_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
 
 
 def may_need_proxy(url: str) -> bool:

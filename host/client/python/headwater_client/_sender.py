@@ -99,9 +99,8 @@ class Sender:
         if delay is not None and not (isinstance(delay, int | float) and 0 <= delay < math.inf):
             raise invalid_argument("invalid `batch_delay`: expected a number of seconds, or None")
         self._connection = connection
-        self._is_off = delay is None
         self._pacer = Pacer(delay or 0)
-        self._pauses = _Pauses(self._is_off)
+        self._pauses = _Pauses(is_off=delay is None)
         self._queue: list[_Entry] = []
         self._batches: set[asyncio.Task[None]] = set()
         # The streams that are not in the normal lane.
@@ -127,8 +126,8 @@ class Sender:
     async def send(self, request: Request, backoff: Backoff | None = None) -> httpx.Response:
         """Like `Connection.send`, for an append or a renewal."""
         stream = batch.stream_of(request)
-        request.is_frequent = not self._is_off and batch.fits(request)
-        if self._pauses.is_paused or not request.is_frequent:
+        request.may_bypass = batch.fits(request)
+        if self._pauses.is_paused or not request.may_bypass:
             return await self._send_alone(stream, request, backoff)
 
         loop = asyncio.get_running_loop()

@@ -1,6 +1,5 @@
 // One request to `{root}/__ds/appends`, which stands for the requests of several streams.
 
-import { Dispatch, nodeDispatcher } from "./dispatch.js"
 import { badResponse, parseJson } from "./errors.js"
 import { Attempt, type Call, type Http } from "./http.js"
 import type { Target } from "./routes.js"
@@ -49,7 +48,7 @@ export class Batch {
   /** The entries that wait for their results, by their streams. */
   readonly #pending = new Map<string, Entry>()
   #characters = 0
-  #attempt: Attempt | Dispatch | undefined
+  #attempt: Attempt | undefined
   hasResults = false
   /** Whether the request was dropped because no entry waited any longer. */
   wasSlow = false
@@ -100,11 +99,11 @@ export class Batch {
       path: `${root}__ds/appends`,
       headers: { "content-type": "application/x-ndjson" },
       body: entries.map((entry) => encodeEntry(entry, root)).join(""),
+      mayBypassFetch: true,
       // Only a proxy redirects a batch. Without redirects, Node also saves a copy of the request.
       init: { redirect: "error", window: null },
     }
-    const dispatcher = nodeDispatcher(http)
-    const attempt = dispatcher ? new Dispatch(dispatcher, http, call) : new Attempt(http, call)
+    const attempt = new Attempt(http, call)
     this.#attempt = attempt
     await attempt.start()
 

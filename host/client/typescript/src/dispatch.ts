@@ -1,132 +1,142 @@
-// Sends a batch through the connection pool behind Node's `fetch`, which halves a backend's CPU time. The application's
+// Sends a request through the connection pool behind Node's `fetch`, which halves a backend's CPU time. The application's
 // settings of that pool, such as a proxy or a CA, still apply.
 
-import { HeadwaterError } from "./errors.js"
-import type { Call, Http } from "./http.js"
-import type { Target } from "./routes.js"
+import type { ResponseHeaders } from "./errors.js"
+import type { Received, Transport } from "./http.js"
 
 /** undici shares its pool under this key. The number is the version of the interface below. */
 const DISPATCHER = Symbol.for("undici.globalDispatcher.1")
+/** With this many unread characters, the socket pauses. */
+const MOST_UNREAD = 64 * 1024
+const MOST_REDIRECTS = 20
 
 interface Handler {
   onConnect(abort: () => void): void
-  onHeaders(status: number, fields: unknown[]): boolean
+  onHeaders(status: number, fields: unknown[], resume: () => void): boolean
+  /** Returns false to pause. */
   onData(chunk: Uint8Array): boolean
   onComplete(): void
   onError(error: unknown): void
 }
 
 interface Dispatcher {
-  dispatch(request: Pick<Call, "method" | "path" | "headers" | "body"> & { origin: string }, handler: Handler): void
+  dispatch(
+    request: { origin: string; path: string; method: string; headers: unknown; body?: string },
+    to: Handler,
+  ): void
 }
 
 /** Returns undefined outside Node, and if `fetch` was replaced, because the replacement must see every request. */
-export function nodeDispatcher(http: Http): Dispatcher | undefined {
-  if (http.options.fetch || !/internal\/deps\/undici|lazyUndici/.test(String(fetch))) return undefined
-  return (globalThis as { [DISPATCHER]?: Dispatcher })[DISPATCHER]
-}
+export function nodeTransport(): Transport | undefined {
+  const dispatcher = (globalThis as { [DISPATCHER]?: Dispatcher })[DISPATCHER]
+  if (!dispatcher || !/internal\/deps\/undici|lazyUndici/.test(String(fetch))) return undefined
 
-/** Returns the headers that tell a node from a proxy. The list has buffers, each name before its value. */
-function toHeaders(fields: unknown[]): Headers {
-  const headers = new Headers()
-  for (let index = 0; index < fields.length; index += 2) {
-    const name = String(fields[index])
-    if (/^(content-type|access-control-expose-headers)$/i.test(name)) headers.append(name, String(fields[index + 1]))
+  return async (href, { method, body, signal, ...init }) => {
+    // Firewalls and policies see the same agent as with `fetch`.
+    const headers: Record<string, string> = { "user-agent": "node", ...init.headers }
+    let url = new URL(href)
+    for (let redirects = 0; redirects <= MOST_REDIRECTS; redirects++) {
+      const exchange = new Exchange(signal)
+      dispatcher.dispatch({ origin: url.origin, path: url.pathname + url.search, method, headers, body }, exchange)
+      const response = await exchange.response()
+      if (response.headers.has("content-encoding")) throw new Error("the response is compressed without being asked")
+      const isRedirect = method === "GET" && [301, 302, 303, 307, 308].includes(response.status)
+      const location = isRedirect && response.headers.get("location")
+      if (!location) return response
+
+      while ((await exchange.read()) !== undefined);
+      const next = new URL(location, url)
+      // As in `fetch`.
+      if (next.origin !== url.origin) delete headers.authorization
+      url = next
+    }
+    throw new Error("too many redirects")
   }
-  return headers
 }
 
-/** Like an `Attempt`, but it follows no redirect, and its caller must bound the wait with `close`. */
-export class Dispatch {
-  target: Target | undefined
-  readonly #dispatcher: Dispatcher
-  readonly #http: Http
-  readonly #call: Call
+/** The list has buffers, each name before its value. Building a `Headers` would be slow. */
+function headersOf(fields: unknown[]): ResponseHeaders {
+  function get(name: string): string | null {
+    const values = []
+    for (let index = 0; index < fields.length; index += 2) {
+      if (String(fields[index]).toLowerCase() === name) values.push(String(fields[index + 1]))
+    }
+    return values.length > 0 ? values.join(", ") : null
+  }
+  return { get, has: (name) => get(name) !== null }
+}
+
+/** Receives one response. */
+class Exchange implements Handler {
+  readonly #signal: AbortSignal
+  readonly #decoder = new TextDecoder()
   #status = 0
   #fields: unknown[] = []
   #unread = ""
   #isComplete = false
-  #failure: HeadwaterError | undefined
+  #failure: { error: unknown } | undefined
   #abort: (() => void) | undefined
+  #resume: (() => void) | undefined
   #wake: (() => void) | undefined
 
-  constructor(dispatcher: Dispatcher, http: Http, call: Call) {
-    this.#dispatcher = dispatcher
-    this.#http = http
-    this.#call = call
+  constructor(signal: AbortSignal) {
+    this.#signal = signal
+    signal.addEventListener("abort", this.#onAbort)
   }
 
-  async start(): Promise<void> {
-    const { action, method, path, body } = this.#call
-    this.target = await this.#http.route.target()
-    const { origin, pathname } = new URL(this.target.base + path)
-    // Firewalls and policies see the same agent as with `fetch`.
-    const headers: Record<string, string> = { "user-agent": "node", ...this.#call.headers }
-    if (this.target.token) headers.authorization = `Bearer ${this.target.token}`
-    this.#dispatcher.dispatch({ origin, path: pathname, method, headers, body }, this.#handler())
-
+  async response(): Promise<Received> {
     while (this.#status < 200) await this.#changed()
-    if (this.#status < 300) {
-      // Building a `Headers` for each batch would be slow.
-      if (!this.#http.identities.has(this.target)) this.#http.identities.observe(this.target, toHeaders(this.#fields))
-      return
-    }
-    while (!this.#isComplete) await this.#changed()
-    const response = { status: this.#status, headers: toHeaders(this.#fields) }
-    throw this.#http.identities.errorOf(action, this.target, response, this.#unread)
+    return { status: this.#status, headers: headersOf(this.#fields), read: () => this.read() }
   }
 
-  /** Returns the next part of the body, or undefined at its end. */
   async read(): Promise<string | undefined> {
     while (this.#unread === "" && !this.#isComplete) await this.#changed()
     const part = this.#unread
     this.#unread = ""
+    if (part.length >= MOST_UNREAD && !this.#isComplete && !this.#failure) this.#resume?.()
     return part === "" ? undefined : part
   }
 
-  /** Drops the connection, unless the response is complete. */
-  close(): void {
-    if (this.#isComplete || this.#failure) return
-    this.#fail()
+  onConnect(abort: () => void): void {
+    this.#abort = abort
+    if (this.#signal.aborted) abort()
+  }
+
+  onHeaders(status: number, fields: unknown[], resume: () => void): boolean {
+    this.#status = status
+    this.#fields = fields
+    this.#resume = resume
+    this.#wake?.()
+    return true
+  }
+
+  onData(chunk: Uint8Array): boolean {
+    this.#unread += this.#decoder.decode(chunk, { stream: true })
+    this.#wake?.()
+    return this.#unread.length < MOST_UNREAD
+  }
+
+  onComplete(): void {
+    this.#isComplete = true
+    this.#end()
+  }
+
+  onError(error: unknown): void {
+    this.#failure = { error }
+    this.#end()
+  }
+
+  readonly #onAbort = (): void => {
     this.#abort?.()
   }
 
-  #handler(): Handler {
-    const decoder = new TextDecoder()
-    return {
-      onConnect: (abort) => {
-        this.#abort = abort
-        if (this.#failure) abort()
-      },
-      onHeaders: (status, fields) => {
-        this.#status = status
-        this.#fields = fields
-        this.#wake?.()
-        return true
-      },
-      onData: (chunk) => {
-        this.#unread += decoder.decode(chunk, { stream: true })
-        this.#wake?.()
-        return true
-      },
-      onComplete: () => {
-        this.#isComplete = true
-        this.#wake?.()
-      },
-      onError: (error) => {
-        this.#fail(error)
-      },
-    }
-  }
-
-  #fail(cause?: unknown): void {
-    const problem = cause instanceof Error ? cause.message : "no complete response"
-    this.#failure ??= new HeadwaterError("unreachable", `cannot ${this.#call.action}: ${problem}`, { cause })
+  #end(): void {
+    this.#signal.removeEventListener("abort", this.#onAbort)
     this.#wake?.()
   }
 
   #changed(): Promise<void> {
-    if (this.#failure) throw this.#failure
+    if (this.#failure) throw this.#failure.error
     return new Promise((resolve) => (this.#wake = resolve))
   }
 }

@@ -15,12 +15,17 @@ export class HeadwaterError extends Error {
   }
 }
 
-export type ResponseHead = Pick<Response, "status" | "headers">
+export type ResponseHeaders = Pick<Headers, "get" | "has">
+
+export interface ResponseHead {
+  status: number
+  headers: ResponseHeaders
+}
 
 /** An error response, with the headers that only this package reads. */
 export class Refusal extends HeadwaterError {
   declare readonly status: number
-  readonly #headers: Headers
+  readonly #headers: ResponseHeaders
 
   constructor(action: string, response: ResponseHead, body: string) {
     const problem = parseJson(body) as { code?: unknown; detail?: unknown } | null | undefined
@@ -31,7 +36,7 @@ export class Refusal extends HeadwaterError {
     this.#headers = response.headers
   }
 
-  get headers(): Headers {
+  get headers(): ResponseHeaders {
     return this.#headers
   }
 }

@@ -1,6 +1,7 @@
 // Sends requests. No wait for the network is unbounded, because a host that loses power closes no connection.
 
-import { HeadwaterError, NotRouted, type Refusal } from "./errors.js"
+import { nodeTransport } from "./dispatch.js"
+import { HeadwaterError, NotRouted, type Refusal, type ResponseHead, type ResponseHeaders } from "./errors.js"
 import { Identities } from "./identity.js"
 import { Retries, type Patience, type RequestOptions } from "./retry.js"
 import type { Route, Target } from "./routes.js"
@@ -25,11 +26,22 @@ export interface Call {
   isAwaited?: boolean
   /** The caller can do without this route, so a proxy's 404 is not retried. */
   mayLackRoute?: boolean
+  /** Saves CPU time in Node. If that fails, the caller must try again without it. */
+  mayBypassFetch?: boolean
   /** Further options of `fetch`. */
   init?: RequestInit
 }
 
-export type ResponseHeaders = Pick<Headers, "get" | "has">
+/** A response whose body has not been read. */
+export interface Received extends ResponseHead {
+  /** Returns the next part of the body, or undefined at its end. */
+  read: () => Promise<string | undefined>
+}
+
+export type Transport = (
+  url: string,
+  init: { method: string; headers: Record<string, string>; body: string | undefined; signal: AbortSignal },
+) => Promise<Received>
 
 export interface Success {
   status: number
@@ -83,21 +95,23 @@ export class Http {
   }
 }
 
-interface Body {
-  read(): Promise<{ done: boolean; value?: Uint8Array | string }>
+function withFetch(send: NonNullable<RequestOptions["fetch"]>, more: RequestInit | undefined): Transport {
+  return (url, init) => {
+    // Without `no-store`, Chromium makes a second reader of the same URL wait for the first.
+    const sent = send(url, { ...init, cache: "no-store", ...more })
+    return sent.then((response) => ({ status: response.status, headers: response.headers, read: readerOf(response) }))
+  }
 }
 
-function bodyOf(response: Response): Body | undefined {
-  if (response.body === null) return undefined
-  if ((response.body as unknown) !== undefined) return response.body.getReader()
-  // React Native's own `fetch` has no streams.
-  let isRead = false
-  async function read() {
-    if (isRead) return { done: true }
-    isRead = true
-    return { done: false, value: await response.text() }
+function readerOf(response: Response): Received["read"] {
+  // React Native's own `fetch` has no streams, and so never a `body`.
+  if (!response.body) {
+    const unread = [response]
+    return async () => unread.pop()?.text()
   }
-  return { read }
+  const reader = response.body.getReader()
+  const decoder = new TextDecoder()
+  return () => reader.read().then(({ done, value }) => (done ? undefined : decoder.decode(value, { stream: true })))
 }
 
 /** One request and its response. */
@@ -107,8 +121,7 @@ export class Attempt {
   readonly #call: Call
   readonly #timeout: number
   readonly #controller = new AbortController()
-  #decoder: TextDecoder | undefined
-  #body: Body | undefined
+  #response: Received | undefined
   #isComplete = false
   readonly #silence = new Silence(() => this.#fail(this.unreachable(`no response within ${this.#limit} s`)))
   /** The seconds that the current wait may take, and how to end it. */
@@ -124,8 +137,8 @@ export class Attempt {
   }
 
   /** Returns a successful response, whose body has not been read. */
-  async start(): Promise<Response> {
-    const { action, method, path, query = {}, body, signal, init } = this.#call
+  async start(): Promise<ResponseHead> {
+    const { action, method, path, query = {}, body, signal, init, mayBypassFetch } = this.#call
     throwIfAborted(signal)
     this.target = await this.#within(this.#timeout, this.#http.route.target(), (error) => error as Error)
 
@@ -135,24 +148,23 @@ export class Attempt {
     }
     const headers = { ...this.#call.headers }
     if (this.target.token) headers.authorization = `Bearer ${this.target.token}`
-    const send = this.#http.options.fetch ?? fetch
-    // Without `no-store`, Chromium makes a second reader of the same URL wait for the first.
-    const sent = send(url.href, { method, headers, body, cache: "no-store", signal: this.#controller.signal, ...init })
+    const custom = this.#http.options.fetch
+    const send = (mayBypassFetch && !custom && nodeTransport()) || withFetch(custom ?? fetch, init)
+    const sent = send(url.href, { method, headers, body, signal: this.#controller.signal })
     const response = await this.#within(this.#timeout, sent)
-    this.#http.identities.observe(this.target, response.headers)
-    this.#body = bodyOf(response)
-    this.#isComplete = !this.#body
-    if (!response.ok) throw this.#http.identities.errorOf(action, this.target, response, await this.readAll())
-    return response
+    this.#response = response
+
+    const { identities } = this.#http
+    identities.observe(this.target, response.headers)
+    if (response.status >= 200 && response.status < 300) return response
+    throw identities.errorOf(action, this.target, response, await this.readAll())
   }
 
   /** Returns the next part of the body, or undefined at its end. The server may be silent for `grace` seconds more. */
   async read(grace = 0): Promise<string | undefined> {
-    if (!this.#body) return undefined
-    const { done, value } = await this.#within(this.#timeout + grace, this.#body.read())
-    this.#isComplete = done
-    if (done) return undefined
-    return typeof value === "string" ? value : (this.#decoder ??= new TextDecoder()).decode(value, { stream: true })
+    const part = await this.#within(this.#timeout + grace, (this.#response as Received).read())
+    this.#isComplete = part === undefined
+    return part
   }
 
   async readAll(): Promise<string> {

@@ -1,7 +1,7 @@
 // The requests that change a stream. Each checks its success, because a wrong URL can respond 200 to anything.
 
-import { badResponse, hasCode, HeadwaterError, invalidArgument } from "./errors.js"
-import type { Call, Http, ResponseHeaders, Sender, Success } from "./http.js"
+import { badResponse, hasCode, HeadwaterError, invalidArgument, type ResponseHeaders } from "./errors.js"
+import type { Call, Http, Sender, Success } from "./http.js"
 
 /**
  * Why a stream was closed: its writer finished (`completed`), somebody stopped it, its source `failed`, or its writer

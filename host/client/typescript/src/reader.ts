@@ -83,15 +83,18 @@ export class StreamReader<T> implements Reader<T> {
     const { signal, waitFor = WAIT_FOR } = this.#options
     const waitUntil = now() + waitFor
     let retries = this.#http.retries("first")
+    let mayBypassFetch = true
     for (;;) {
       const started = now()
       const query = { offset: this.#start, live: "sse", cursor: this.#cursor }
-      const attempt = new Attempt(this.#http, { action: this.#action, method: "GET", path: this.#path, query, signal })
+      const call = { action: this.#action, method: "GET", path: this.#path, query, signal, mayBypassFetch }
+      const attempt = new Attempt(this.#http, call)
+      let hasProgressed = false
+      mayBypassFetch = true
       try {
         const { headers } = await attempt.start()
         if (!headers.get("content-type")?.startsWith("text/event-stream")) throw badResponse(this.#action)
         const parse = batchParser(this.#action)
-        let hasProgressed = false
         // A message passes no other generator, to save CPU time.
         for (let text = await attempt.read(KEEP_ALIVE); text !== undefined; text = await attempt.read(KEEP_ALIVE)) {
           for (const batch of parse(text)) {
@@ -110,6 +113,7 @@ export class StreamReader<T> implements Reader<T> {
         }
         if (!hasProgressed) throw attempt.unreachable("the response ended early")
       } catch (error) {
+        if (!hasProgressed && hasCode(error, "unreachable")) mayBypassFetch = false
         // Any other offset was issued by the stream, which must have been deleted since.
         const mayAppear = ["-1", "now"].includes(this.offset) && now() < waitUntil
         if (!(mayAppear && hasCode(error, "not-found"))) await retries.wait(error, attempt.target, signal)
