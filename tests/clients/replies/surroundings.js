@@ -11,7 +11,7 @@ const { url } = await startContainer()
 async function runAlone(setup, code) {
   const program = `import assert from "node:assert/strict"
     ${setup}
-    const { collect, gate, Headwater, holds, range, silentAfter } = await import("${import.meta.resolve("./common.js")}")
+    const { gate, Headwater, holds, range, silentAfter } = await import("${import.meta.resolve("./common.js")}")
     const options = ${JSON.stringify({ url, token: TOKEN })}
     ${code}
     process.exit()`

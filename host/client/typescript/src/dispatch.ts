@@ -1,5 +1,5 @@
-// Sends a request through the connection pool behind Node's `fetch`, which halves a backend's CPU time. The application's
-// settings of that pool, such as a proxy or a CA, still apply.
+// Sends a request through the connection pool behind Node's `fetch`, which halves a backend's CPU time. The
+// application's settings of that pool, such as a proxy or a CA, still apply.
 
 import type { ResponseHeaders } from "./errors.js"
 import type { Received, Transport } from "./http.js"

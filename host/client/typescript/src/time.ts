@@ -22,8 +22,8 @@ export function startTimer(seconds: number, callback: () => void): number {
 }
 
 /**
- * Calls back when the time is up and the event loop has then had a few turns, so that a slow loop cannot cause a timeout
- * by itself. Returns a function that cancels this.
+ * Calls back when the time is up and the event loop has then had a few turns, so that a slow loop cannot cause a
+ * timeout by itself. Returns a function that cancels this.
  */
 export function startTimeout(seconds: number, callback: () => void): () => void {
   let isCancelled = false
