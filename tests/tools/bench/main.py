@@ -25,6 +25,7 @@ import instructions
 import jobs
 import lifetime
 import monitoring
+import relays
 import replicated
 import replies
 import restart
@@ -50,6 +51,8 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[LabelledRow]]] = {
     "instructions": instructions.appends,
     "token-instructions": instructions.tokens,
     "remote-readers": forwarding.readers,
+    "relayed-tokens": relays.tokens,
+    "cluster-chats": relays.chats,
     "idle-readers": footprint.idle_readers,
     "streams": footprint.streams,
     "replica": footprint.replica,
