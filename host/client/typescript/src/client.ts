@@ -123,13 +123,18 @@ export class Headwater {
   }
 
   /** Yields the streams whose names start with the prefix, in the order of their names. */
-  async *list(prefix: string, { order }: { order?: "asc" | "desc" } = {}): AsyncIterable<ListedStream> {
+  list(prefix: string, { order }: { order?: "asc" | "desc" } = {}): AsyncIterable<ListedStream> {
+    return this.listing(prefix, order, false)
+  }
+
+  /** @internal With `mayLackRoute`, a proxy's 404 is not retried. */
+  async *listing(prefix: string, order: string | undefined, mayLackRoute: boolean): AsyncIterable<ListedStream> {
     const escaped = escapePath(prefix)
     const action = `list ${escaped}`
     let after: string | undefined
     do {
       const query = { prefix: escaped, order: order === "asc" ? undefined : order, after }
-      const { body } = await this.#http.send({ action, method: "GET", path: "/__ds/streams", query })
+      const { body } = await this.#http.send({ action, method: "GET", path: "/__ds/streams", query, mayLackRoute })
       const page = parseJson(body) as Listing | undefined
       if (!page?.streams) throw badResponse(action)
       for (const row of page.streams) {

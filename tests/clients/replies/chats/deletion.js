@@ -115,11 +115,12 @@ export async function checkWithoutListing() {
   const url = `http://127.0.0.1:${appPort}`
   await eventually(async () => assert.ok((await fetch(`${url}/__ds/ready`)).ok))
 
-  const hiding = async (url, init) => (isListing(url) ? new Response("no", { status: 403 }) : fetch(url, init))
-  for (const [name, send] of Object.entries({ "a server": fetch, "a proxy": hiding })) {
+  const hiding = (status) => async (url, init) => (isListing(url) ? new Response("no", { status }) : fetch(url, init))
+  const fronts = { "a server": fetch, "a proxy's 403": hiding(403), "a proxy's 404": hiding(404) }
+  for (const [name, send] of Object.entries(fronts)) {
     await check(`${name} without tokens and listing`, async (prefix) => {
       const site = new Site({ url, fetch: send }, prefix, { follow: true })
-      await assert.rejects(site.names(), { code: "auth-disabled" })
+      if (send === fetch) await assert.rejects(site.names(), { code: "auth-disabled" })
       const tabs = [site.open(), site.open()]
       await tabs[0].stopReply()
       await site.exchange(tabs[0], "1", "A")

@@ -4,7 +4,7 @@
 // record therefore creates that reply if it is missing.
 
 import type { Headwater } from "../client.js"
-import { badResponse, hasCode, Refusal } from "../errors.js"
+import { badResponse, hasCode, NotRouted, Refusal } from "../errors.js"
 import { streamPath } from "../names.js"
 import { closeReason, create, head, JSON_TYPE, randomId, type Reason, type StreamOptions } from "../protocol.js"
 import { CLOSE_AFTER } from "../writer.js"
@@ -50,13 +50,14 @@ export async function listReplies(streams: Headwater, prefix: string): Promise<{
   const replies = []
   try {
     // Each id begins with a zero, which spares most of the application's own streams.
-    for await (const { name, reason } of streams.list(`${prefix}0`, { order: "desc" })) {
+    for await (const { name, reason } of streams.listing(`${prefix}0`, "desc", true)) {
       const segments = name.split("/")
       const reply = segments.at(-1) ?? ""
       if (segments.length === depth && REPLY_ID.test(reply)) replies.push({ reply, reason })
     }
   } catch (error) {
-    if (!(error instanceof Refusal && NO_LISTING.includes(error.status))) throw error
+    const isRefused = error instanceof Refusal && NO_LISTING.includes(error.status)
+    if (!isRefused && !(error instanceof NotRouted)) throw error
   }
   return replies
 }
