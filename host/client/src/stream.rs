@@ -163,6 +163,13 @@ impl Stream {
 
     /// Like [`Stream::create`], with options.
     pub async fn create_with_options(&self, content_type: &str, options: CreateOptions) -> Result<bool> {
+        Ok(self.try_create(content_type, options).await? == Some(true))
+    }
+
+    /// Like [`Stream::create_with_options`], but returns `None` if the stream exists after an attempt that may have
+    /// created it.
+    #[doc(hidden)]
+    pub async fn try_create(&self, content_type: &str, options: CreateOptions) -> Result<Option<bool>> {
         let mut request = Request::new(Method::PUT, &self.path);
         request.header(header::CONTENT_TYPE, content_type)?;
         match options.expiry {
@@ -189,7 +196,8 @@ impl Stream {
             return Err(Error::new(ErrorKind::Unsupported, message));
         }
         *self.content_type.lock() = Some(content_type.to_owned());
-        Ok(response.status == StatusCode::CREATED)
+        let is_new = response.status == StatusCode::CREATED;
+        Ok((is_new || !response.repeated).then_some(is_new))
     }
 
     /// Returns the stream's metadata.

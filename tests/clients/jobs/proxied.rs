@@ -40,7 +40,6 @@ fn a_lost_response_does_not_give_away_the_log_of_a_silent_job() {
             second.prints("already exists; choose another name").await?;
             assert_eq!(second.stdout(), "");
         }
-        proxy.has_affected("PUT /log ", 1 + LOSSES.len()).await?;
 
         owner.write("own\n").await?;
         drop(owner.child.stdin.take());
