@@ -3,11 +3,13 @@
 use crate::chats;
 use crate::fixtures::previous_binary;
 use anyhow::{Context, Result, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use headwater_harness::load::{Load, Shape};
 use headwater_harness::node::Ended;
+use headwater_harness::sse::Events;
 use headwater_harness::tools::release_binary;
 use headwater_harness::wait::WAIT_TIMEOUT;
-use headwater_harness::{Cluster, Node, eventually, placed_stream, reads_everywhere, run};
+use headwater_harness::{Cluster, Node, eventually, placed_stream, reads_everywhere, run, transfer};
 use headwater_metadata::version::{LATEST, V14, V16};
 use serde_json::{Value, json};
 use std::cell::Cell;
@@ -275,4 +277,88 @@ fn upgrades_a_cluster_with_file_wals() {
 #[ignore = "long"]
 fn upgrades_a_cluster_with_object_wals() {
     run(roll("objects"));
+}
+
+/// One SSE response for each stream, on one node.
+struct Readers {
+    node: u64,
+    responses: Vec<Events>,
+}
+
+impl Readers {
+    const STREAMS: [&str; 3] = ["/followed/a", "/followed/b", "/followed/c"];
+
+    async fn connect(node: &Node) -> Result<Readers> {
+        let mut responses = Vec::new();
+        for stream in Readers::STREAMS {
+            let mut events = Events::open(&node.base(), &format!("{stream}?offset=now&live=sse")).await?;
+            events.up_to_date().await?;
+            responses.push(events);
+        }
+        Ok(Readers { node: node.id(), responses })
+    }
+
+    /// Fails unless the next data of the stream at `index` is exactly `token`, on the same response.
+    async fn expect(&mut self, index: usize, token: &str) -> Result<()> {
+        let mut received = Vec::new();
+        while received.len() < token.len() {
+            for data in self.responses[index].up_to_date().await?.data {
+                received.extend(BASE64_STANDARD.decode(data)?);
+            }
+        }
+        ensure!(received == token.as_bytes(), "node {} sent {received:?} for {token:?}", self.node);
+        Ok(())
+    }
+}
+
+async fn deliver(cluster: &Cluster, readers: &mut [Readers], label: &str) -> Result<()> {
+    let entry = cluster.node(readers[0].node);
+    for number in 0..10 {
+        for (index, stream) in Readers::STREAMS.into_iter().enumerate() {
+            let token = format!("{label}: {stream} {number}");
+            cluster.client().append(entry.url(stream), token.clone()).await?;
+            for reader in readers.iter_mut() {
+                reader.expect(index, &token).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "long"]
+fn readers_stay_connected_while_the_other_nodes_are_upgraded() {
+    run(async {
+        let previous = previous_binary()?;
+        let cluster = headwater_harness::cluster!()
+            .each(move |settings| settings.binary = Some(previous.clone()))
+            .arg("--routing", "forward")
+            .arg("--sse-life", "1h")
+            .start()
+            .await?;
+        let mut readers = Vec::new();
+        for stream in Readers::STREAMS {
+            placed_stream(&cluster, cluster.node(1), stream).await?;
+        }
+        for node in cluster.nodes() {
+            readers.push(Readers::connect(node).await?);
+        }
+        deliver(&cluster, &mut readers, "before").await?;
+
+        for node in cluster.nodes() {
+            readers.retain(|readers| readers.node != node.id());
+            assert_eq!(node.terminate().await?, Ended::Code(0));
+            deliver(&cluster, &mut readers, "while a node is down").await?;
+
+            node.configure(|settings| settings.binary = release_binary());
+            node.start().await?;
+            readers.push(Readers::connect(node).await?);
+            deliver(&cluster, &mut readers, "from an earlier owner").await?;
+            transfer(&cluster, Readers::STREAMS[0], node.id()).await?;
+            deliver(&cluster, &mut readers, "from an upgraded owner").await?;
+        }
+
+        ensure!(cluster.node(1).admin().metric("headwater_fanout_pushes_total").await? > 0.0);
+        Ok(())
+    });
 }
