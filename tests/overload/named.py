@@ -8,7 +8,7 @@ from contextlib import closing
 
 from background import Background, background
 from behaviours import Turn, run_client, stalled
-from caller import Caller, Producer
+from caller import Caller, Failure, Producer
 from follower import Follower
 from http1 import Http1Pool
 from kinds import NDJSON, SMALL
@@ -148,6 +148,7 @@ class PushedAppends(BusyStream):
     is_forwarded = True
     content_type = BINARY
     streams = 400
+    batch_size = 200
     appends = 180
     size = 4_000
 
@@ -159,22 +160,27 @@ class PushedAppends(BusyStream):
         self.reader_time = 2 * nodes.patience
 
     def write_batches(self, caller: Caller) -> None:
-        """Repeats a batch until all its entries are stored. Their sequence numbers make that safe."""
         for sequence in range(self.appends):
-            headers = {
-                "content-type": self.content_type,
-                "producer-id": "overload",
-                "producer-epoch": "0",
-                "producer-seq": str(sequence),
-            }
-            entry = {"headers": headers, "text": self.piece.decode()}
-            body = "\n".join(json.dumps({"stream": str(number), **entry}) for number in range(self.streams))
-            for _ in range(caller.patience):
-                results = caller.call("POST", "/pushed/__ds/appends", dict(NDJSON), body.encode()).body.splitlines()
-                if all(json.loads(result)["status"] < 300 for result in results):
-                    break
-                time.sleep(1)
-            self.tally.offered += self.streams * self.size
+            for first in range(0, self.streams, self.batch_size):
+                self.write_batch(caller, sequence, range(first, first + self.batch_size))
+                self.tally.offered += self.batch_size * self.size
+
+    def write_batch(self, caller: Caller, sequence: int, streams: range) -> None:
+        """Repeats it until all its entries are stored. Their sequence numbers make that safe."""
+        headers = {
+            "content-type": self.content_type,
+            "producer-id": "overload",
+            "producer-epoch": "0",
+            "producer-seq": str(sequence),
+        }
+        entry = {"headers": headers, "text": self.piece.decode()}
+        body = "\n".join(json.dumps({"stream": str(number), **entry}) for number in streams)
+        for _ in range(caller.patience):
+            results = caller.call("POST", "/pushed/__ds/appends", dict(NDJSON), body.encode()).body.splitlines()
+            if all(json.loads(result)["status"] < 300 for result in results):
+                return
+            time.sleep(1)
+        raise Failure(f"a batch was not stored: {results[0]!r}")
 
     async def run(self, nodes: Nodes, hold: Hold) -> None:
         first, *others = self.producers
