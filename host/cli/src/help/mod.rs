@@ -32,7 +32,7 @@ pub const GROUPS: Groups = &[
 
 const POLICY_GROUPS: Groups = &[
     ("Deploy a policy", &["new", "deploy", "rollback"]),
-    ("Inspect a cluster's policies", &["list", "config", "log"]),
+    ("Inspect a cluster's policies", &["list", "config", "routes", "log", "pull"]),
     ("Single steps of deploy", &["build", "check", "test", "push", "activate"]),
     ("More tools", &["simulate", "forecast", "shadow", "history", "remove", "help"]),
 ];
