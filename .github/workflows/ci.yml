@@ -29,8 +29,24 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 20
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - run: rustup component add rustfmt
       - run: .ci/run
+
+  # The Docker part of the long stage `containers`. It needs the runner's engine, so it does not run in a container.
+  containers:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
+      - run: tests/run install typescript-packages
+      - run: >-
+          tests/run long containers --docker-host unix:///var/run/docker.sock
+          --restart-engine 'sudo systemctl restart docker' image compose
