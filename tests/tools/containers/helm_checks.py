@@ -12,9 +12,7 @@ from kube import NODES, PAGE, Namespace, own_namespace
 from producer import Client, producing
 
 # Five pods fit a small machine.
-SMALL = (
-    "resources.requests.cpu=100m,resources.requests.memory=256Mi,persistence.size=1Gi"
-)
+SMALL = "resources.requests.cpu=100m,resources.requests.memory=256Mi,persistence.size=1Gi"
 UPGRADE = "helm upgrade headwater host/deploy/helm --reset-then-reuse-values"
 
 # Texts that identify the manual's code blocks.
@@ -28,37 +26,18 @@ START_PODS = " --reuse-values"
 
 
 def missing(options: argparse.Namespace) -> list[str]:
-    problems = [
-        f"{it} is not on PATH"
-        for it in ("git", "helm", "kubectl")
-        if not shutil.which(it)
-    ]
+    problems = [f"{it} is not on PATH" for it in ("git", "helm", "kubectl") if not shutil.which(it)]
     if not options.kube_context:
-        problems.append(
-            "no Kubernetes context is given: pass --kube-context, such as kind-kind"
-        )
+        problems.append("no Kubernetes context is given: pass --kube-context, such as kind-kind")
     elif shutil.which("kubectl"):
-        result = attempt(
-            "kubectl",
-            "--context",
-            options.kube_context,
-            "--request-timeout=30s",
-            "get",
-            "storageclass",
-        )
+        result = attempt("kubectl", "--context", options.kube_context, "--request-timeout=30s", "get", "storageclass")
         if result.returncode != 0:
-            problems.append(
-                f"cannot use the context {options.kube_context}: {result.stderr.strip()}"
-            )
+            problems.append(f"cannot use the context {options.kube_context}: {result.stderr.strip()}")
         elif "(default)" not in result.stdout:
-            problems.append(
-                f"the context {options.kube_context} has no default storage class"
-            )
+            problems.append(f"the context {options.kube_context} has no default storage class")
 
     if not options.load_image:
-        problems.append(
-            "Kubernetes needs the image: pass --load-image, such as 'kind load docker-image'"
-        )
+        problems.append("Kubernetes needs the image: pass --load-image, such as 'kind load docker-image'")
     if options.previous_binary and not options.previous_binary.is_file():
         problems.append(f"--previous-binary {options.previous_binary} is not a file")
     return problems
@@ -69,42 +48,23 @@ PART = Part("helm", own_namespace, missing)
 
 def image_values(image: str) -> dict[str, str]:
     repository, tag = image.rsplit(":", 1)
-    return {
-        "registry.example/headwater": f"{repository},image.tag={tag},image.pullPolicy=Never,{SMALL}"
-    }
+    return {"registry.example/headwater": f"{repository},image.tag={tag},image.pullPolicy=Never,{SMALL}"}
 
 
-def install_release(
-    namespace: Namespace, changes: dict[str, str] | None = None
-) -> Client:
+def install_release(namespace: Namespace, changes: dict[str, str] | None = None) -> Client:
     trial = namespace.trial
-    values = {
-        ".default.": f".{trial.name}.",
-        **image_values(trial.image),
-        **(changes or {}),
-    }
+    values = {".default.": f".{trial.name}.", **image_values(trial.image), **(changes or {})}
     token = namespace.follow(INSTALL, values).split()[-1]
-    return Client(
-        lambda: list(namespace.urls.values()),
-        token,
-        trial.directory / "credentials/ca.crt",
-    )
+    return Client(lambda: list(namespace.urls.values()), token, trial.directory / "credentials/ca.crt")
 
 
 def wait_healthy(namespace: Namespace, pods: int = 3) -> None:
     """Waits until the cluster could lose a node again."""
-    namespace.kubectl(
-        "rollout", "status", "statefulset/headwater", f"--timeout={PATIENCE}s"
-    )
+    namespace.kubectl("rollout", "status", "statefulset/headwater", f"--timeout={PATIENCE}s")
 
     def is_healthy() -> bool:
-        expect(
-            len(namespace.get("pods", "-l", NODES)["items"]) == pods,
-            f"there are not {pods} pods",
-        )
-        status = json.loads(
-            namespace.shell("kubectl exec headwater-1 -- headwater cluster --json")
-        )
+        expect(len(namespace.get("pods", "-l", NODES)["items"]) == pods, f"there are not {pods} pods")
+        status = json.loads(namespace.shell("kubectl exec headwater-1 -- headwater cluster --json"))
         expect(len(status["voters"]) == 3, f"the voters are {status['voters']}")
         namespace.shell(manual.command(PAGE, "headwater doctor"))
         return True
@@ -134,16 +94,7 @@ def kill(namespace: Namespace, pod: str) -> None:
     namespace.shell("kubectl exec headwater-1 -- headwater rebalance")
 
     script = 'cd /proc; for id in [0-9]*; do if [ "$(cat $id/comm)" = headwater ]; then kill -9 $id; fi; done'
-    namespace.kubectl(
-        "debug",
-        pod,
-        "--profile=restricted",
-        f"--image={store_image()}",
-        "--",
-        "sh",
-        "-c",
-        script,
-    )
+    namespace.kubectl("debug", pod, "--profile=restricted", f"--image={store_image()}", "--", "sh", "-c", script)
     killed = "jsonpath={.status.containerStatuses[0].lastState.terminated.exitCode}=137"
     namespace.kubectl("wait", "pod", pod, "--for", killed, f"--timeout={PATIENCE}s")
 
@@ -165,9 +116,7 @@ def killed_pod_and_lost_volume(namespace: Namespace) -> None:
         namespace.follow(REPLACE_VOLUME)
         producer.advance()
         wait_healthy(namespace)
-        expect(
-            len(namespace.record_volumes() - volumes) == 1, "pod 2 has no new volume"
-        )
+        expect(len(namespace.record_volumes() - volumes) == 1, "pod 2 has no new volume")
 
 
 @PART.check
@@ -194,28 +143,15 @@ def scale(namespace: Namespace) -> None:
 def upgrade(namespace: Namespace) -> None:
     trial = namespace.trial
     previous = trial.directory / "previous"
-    run(
-        "git",
-        "archive",
-        "--prefix=previous/",
-        "-o",
-        f"{previous}.tar",
-        trial.options.previous,
-        cwd=ROOT,
-    )
+    run("git", "archive", "--prefix=previous/", "-o", f"{previous}.tar", trial.options.previous, cwd=ROOT)
     run("tar", "-xf", "previous.tar", cwd=trial.directory)
-    with built_image(
-        f"{trial.image}-previous", trial.options.previous_binary, previous
-    ) as image:
+    with built_image(f"{trial.image}-previous", trial.options.previous_binary, previous) as image:
         namespace.load(image)
 
     # That chart may not tell commands where their node is.
     admin = "--admin https://localhost:4537 --ca-file /etc/headwater/tls/tls.crt"
     admin += " --token-file /etc/headwater/secrets/admin-token"
-    changes = {
-        command: f"{command} {admin}"
-        for command in ("headwater doctor", "headwater token create")
-    }
+    changes = {command: f"{command} {admin}" for command in ("headwater doctor", "headwater token create")}
     changes |= {"host/deploy/helm": "previous/host/deploy/helm", **image_values(image)}
 
     with producing(install_release(namespace, changes)):
@@ -223,10 +159,7 @@ def upgrade(namespace: Namespace) -> None:
         namespace.follow("image.tag=0.2.0", {"0.2.0": trial.image.rsplit(":", 1)[1]})
         wait_healthy(namespace)
 
-        images = {
-            pod["spec"]["containers"][0]["image"]
-            for pod in namespace.get("pods", "-l", NODES)["items"]
-        }
+        images = {pod["spec"]["containers"][0]["image"] for pod in namespace.get("pods", "-l", NODES)["items"]}
         expect(images == {trial.image}, f"the pods run {images}")
         expect(namespace.record_volumes() == volumes, "the volumes were replaced")
         namespace.shell("helm test headwater")
@@ -237,27 +170,16 @@ def restore(namespace: Namespace) -> None:
     """Two of three volumes are lost. The operator runs the Job too early, and every step twice."""
     with producing(install_release(namespace)) as producer:
         wait_healthy(namespace)
-        namespace.kubectl(
-            "delete", "pvc", "data-headwater-1", "data-headwater-2", "--wait=false"
-        )
+        namespace.kubectl("delete", "pvc", "data-headwater-1", "data-headwater-2", "--wait=false")
         namespace.kubectl("delete", "pods", "-l", NODES, "--grace-period=0", "--force")
         wait_for_log(namespace, "headwater-2", "docs/kubernetes.md#restore")
         expect_failure(lambda: namespace.shell("helm test headwater"), "headwater-test")
 
         # Without pod 1, whose lock on the volume would stop the Job first.
-        namespace.kubectl(
-            "patch",
-            "statefulset/headwater",
-            "-p",
-            '{"spec":{"replicas":2,"ordinals":{"start":2}}}',
-        )
-        namespace.kubectl(
-            "wait", "pod/headwater-1", "--for=delete", f"--timeout={PATIENCE}s"
-        )
+        namespace.kubectl("patch", "statefulset/headwater", "-p", '{"spec":{"replicas":2,"ordinals":{"start":2}}}')
+        namespace.kubectl("wait", "pod/headwater-1", "--for=delete", f"--timeout={PATIENCE}s")
         run_job(namespace, "still responds")
-        namespace.kubectl(
-            "patch", "statefulset/headwater", "-p", '{"spec":{"ordinals":{"start":1}}}'
-        )
+        namespace.kubectl("patch", "statefulset/headwater", "-p", '{"spec":{"ordinals":{"start":1}}}')
 
         volumes = namespace.record_volumes()
         for step in (STOP_PODS, STOP_PODS, SET_ASIDE, SET_ASIDE):
@@ -272,18 +194,12 @@ def restore(namespace: Namespace) -> None:
         producer.advance()
 
         for volume in namespace.get("pv", *volumes)["items"]:
-            state = (
-                volume["status"]["phase"],
-                volume["spec"]["persistentVolumeReclaimPolicy"],
-            )
+            state = (volume["status"]["phase"], volume["spec"]["persistentVolumeReclaimPolicy"])
             expect(state == ("Released", "Retain"), f"an old volume is {state}")
 
         # None of these may harm the restored cluster.
         expect_failure(lambda: namespace.follow(SET_ASIDE, {"1m": "2s"}), "timed out")
-        expect_failure(
-            lambda: namespace.shell(f"{UPGRADE} --set {RUN_JOB}"),
-            "only to `helm template`",
-        )
+        expect_failure(lambda: namespace.shell(f"{UPGRADE} --set {RUN_JOB}"), "only to `helm template`")
         namespace.shell("helm rollback headwater --wait")
         expect(not namespace.get("jobs")["items"], "the release has a Job")
         wait_healthy(namespace)
@@ -292,19 +208,14 @@ def restore(namespace: Namespace) -> None:
 @PART.check
 def reinstall(namespace: Namespace) -> None:
     """A release with a WAL store is installed again on its bucket, without its volumes."""
-    values = {
-        "--set store.url": "--set walStore.url=s3://headwater/wal --set store.url"
-    }
+    values = {"--set store.url": "--set walStore.url=s3://headwater/wal --set store.url"}
     with producing(install_release(namespace, values)):
         namespace.shell("helm uninstall headwater --wait")
         namespace.kubectl("delete", "pvc", "-l", NODES)
 
         values |= {" --wait": "", **image_values(namespace.trial.image)}
         install = manual.fill(manual.command(PAGE, INSTALL), values)
-        expect_failure(
-            lambda: namespace.shell(f"{install} --set {RUN_JOB}"),
-            "only to `helm template`",
-        )
+        expect_failure(lambda: namespace.shell(f"{install} --set {RUN_JOB}"), "only to `helm template`")
         namespace.shell(install)
         wait_for_log(namespace, "headwater-1", "docs/kubernetes.md#restore")
 

@@ -21,36 +21,14 @@ NODES = "app.kubernetes.io/name=headwater"
 
 def select_namespace(trial: Trial) -> dict[str, str]:
     """Returns variables that select the given context and the new namespace. The caller's kubeconfig stays as it is."""
-    given = json.loads(
-        run(
-            "kubectl",
-            "--context",
-            trial.options.kube_context,
-            "config",
-            "view",
-            "--minify",
-            "-o=json",
-        )
-    )
+    given = json.loads(run("kubectl", "--context", trial.options.kube_context, "config", "view", "--minify", "-o=json"))
     context = {**given["contexts"][0]["context"], "namespace": trial.name}
     overlay = trial.directory / "kubeconfig"
     overlay.write_text(
-        json.dumps(
-            {
-                "current-context": trial.name,
-                "contexts": [{"name": trial.name, "context": context}],
-            }
-        )
+        json.dumps({"current-context": trial.name, "contexts": [{"name": trial.name, "context": context}]})
     )
     original = os.environ.get("KUBECONFIG") or str(Path.home() / ".kube/config")
-    return {
-        "KUBECONFIG": ":".join(
-            [
-                str(overlay),
-                *(str(Path(it).resolve()) for it in original.split(":") if it),
-            ]
-        )
-    }
+    return {"KUBECONFIG": ":".join([str(overlay), *(str(Path(it).resolve()) for it in original.split(":") if it)])}
 
 
 class Namespace:
@@ -80,52 +58,24 @@ class Namespace:
 
     def start_store(self) -> None:
         password = secrets.token_hex(16)
-        variables = {
-            "MINIO_ROOT_USER": "headwater",
-            "MINIO_ROOT_PASSWORD": password,
-            "HOME": "/data",
-        }
+        variables = {"MINIO_ROOT_USER": "headwater", "MINIO_ROOT_PASSWORD": password, "HOME": "/data"}
         container = {
             "name": "store",
             "image": store_image(),
-            "command": [
-                "sh",
-                "-c",
-                "mkdir -p /data/store/headwater && exec minio server /data/store",
-            ],
-            "env": [
-                {"name": name, "value": value}
-                for name, value in {**variables, "MINIO_UPDATE": "off"}.items()
-            ],
+            "command": ["sh", "-c", "mkdir -p /data/store/headwater && exec minio server /data/store"],
+            "env": [{"name": name, "value": value} for name, value in {**variables, "MINIO_UPDATE": "off"}.items()],
             "volumeMounts": [{"name": "data", "mountPath": "/data"}],
-            "readinessProbe": {
-                "httpGet": {"path": "/minio/health/ready", "port": 9000},
-                "timeoutSeconds": 30,
-            },
-            "securityContext": {
-                "allowPrivilegeEscalation": False,
-                "capabilities": {"drop": ["ALL"]},
-            },
+            "readinessProbe": {"httpGet": {"path": "/minio/health/ready", "port": 9000}, "timeoutSeconds": 30},
+            "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
         }
         spec = {
             "containers": [container],
             "volumes": [{"name": "data", "emptyDir": {}}],
-            "securityContext": {
-                "runAsNonRoot": True,
-                "runAsUser": 65532,
-                "seccompProfile": {"type": "RuntimeDefault"},
-            },
+            "securityContext": {"runAsNonRoot": True, "runAsUser": 65532, "seccompProfile": {"type": "RuntimeDefault"}},
         }
-        pod = {
-            "apiVersion": "v1",
-            "kind": "Pod",
-            "metadata": {"name": "store"},
-            "spec": spec,
-        }
+        pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "store"}, "spec": spec}
         self.kubectl("create", "-f-", stdin=json.dumps(pod))
-        self.kubectl(
-            "wait", "pod/store", "--for=condition=Ready", f"--timeout={PATIENCE}s"
-        )
+        self.kubectl("wait", "pod/store", "--for=condition=Ready", f"--timeout={PATIENCE}s")
 
         address = self.get("pod/store")["status"]["podIP"]
         (self.trial.directory / "store.env").write_text(
@@ -140,17 +90,10 @@ class Namespace:
         while not stopping.wait(3):
             with (
                 log.open("w") as output,
-                subprocess.Popen(
-                    command,
-                    env={**os.environ, **self.env},
-                    stdout=output,
-                    stderr=output,
-                ) as process,
+                subprocess.Popen(command, env={**os.environ, **self.env}, stdout=output, stderr=output) as process,
             ):
                 while process.poll() is None and not stopping.wait(0.2):
-                    if pod not in self.urls and (
-                        found := re.search(r"from (\S+) ->", log.read_text())
-                    ):
+                    if pod not in self.urls and (found := re.search(r"from (\S+) ->", log.read_text())):
                         self.urls[pod] = f"https://{found[1]}"
                 self.urls.pop(pod, None)
                 process.kill()
@@ -159,9 +102,7 @@ class Namespace:
         """Returns the volumes that are in use, and notes their reclaim policies."""
         volumes = {claim["spec"]["volumeName"] for claim in self.get("pvc")["items"]}
         for name in volumes:
-            self.reclaim_policies.setdefault(
-                name, self.get("pv", name)["spec"]["persistentVolumeReclaimPolicy"]
-            )
+            self.reclaim_policies.setdefault(name, self.get("pv", name)["spec"]["persistentVolumeReclaimPolicy"])
         return volumes
 
     def save_logs(self) -> None:
@@ -170,24 +111,14 @@ class Namespace:
             "pods": "logs --selector=app.kubernetes.io/instance --prefix --tail=-1 --ignore-errors",
         }.items():
             result = attempt("kubectl", *command.split(), env=self.env)
-            (self.trial.directory / f"{name}.log").write_text(
-                result.stdout + result.stderr
-            )
+            (self.trial.directory / f"{name}.log").write_text(result.stdout + result.stderr)
 
     def remove(self) -> None:
         self.kubectl("delete", "namespace", self.trial.name)
         for name, policy in self.reclaim_policies.items():
             patch = {"spec": {"persistentVolumeReclaimPolicy": policy}}
             # A volume that was never retained may be gone already.
-            attempt(
-                "kubectl",
-                "patch",
-                "pv",
-                name,
-                "--patch",
-                json.dumps(patch),
-                env=self.env,
-            )
+            attempt("kubectl", "patch", "pv", name, "--patch", json.dumps(patch), env=self.env)
 
 
 @contextmanager
@@ -200,15 +131,8 @@ def own_namespace(trial: Trial) -> Iterator[Namespace]:
     with ExitStack() as cleanup:
         cleanup.callback(namespace.remove)
         cleanup.callback(namespace.save_logs)
-        namespace.kubectl(
-            "label",
-            "namespace",
-            trial.name,
-            "pod-security.kubernetes.io/enforce=restricted",
-        )
-        eventually(
-            "the service account", lambda: namespace.get("serviceaccount/default")
-        )
+        namespace.kubectl("label", "namespace", trial.name, "pod-security.kubernetes.io/enforce=restricted")
+        eventually("the service account", lambda: namespace.get("serviceaccount/default"))
         namespace.start_store()
 
         for pod in ("headwater-1", "headwater-3"):
