@@ -15,7 +15,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// The decisions in `reports`, with the routes that made them if the active policy is `rules`.
 pub fn combine(policies: &Policies, view: &View, reports: &PerNode<ClassReport>) -> PolicyRoutes {
-    let mut caveats = caveats(reports);
+    let mut caveats = caveats(view, reports);
     for (node, report) in reports {
         if let Err(error) = report {
             caveats.push(format!("the requests of node {node} are missing: {error}"));
@@ -54,9 +54,16 @@ pub fn combine(policies: &Policies, view: &View, reports: &PerNode<ClassReport>)
     PolicyRoutes { total: decisions.len() as u64, decisions, unmatched_rules, caveats }
 }
 
-/// Why the nodes that have reported may not know all clients.
-pub fn caveats(reports: &PerNode<ClassReport>) -> Vec<String> {
+/// Why `reports` may lack some clients, apart from the nodes that were asked and did not respond.
+pub fn caveats(view: &View, reports: &PerNode<ClassReport>) -> Vec<String> {
     let mut nodes_by_caveat = BTreeMap::<String, Vec<String>>::new();
+    for node in view.nodes() {
+        if !reports.contains_key(&node.id) && !view.is_removed(node.id) {
+            let caveat = "requests are unknown, because no process is running or reachable".to_owned();
+            nodes_by_caveat.entry(caveat).or_default().push(node.id.to_string());
+        }
+    }
+
     let mut merged = 0;
     for (node, report) in reports {
         let Ok(report) = report else { continue };

@@ -55,8 +55,8 @@ pub fn requests(
     let mut admitted = admitted_requests(reports, &mut findings.gaps);
     handle_unknown_headers(&next, &mut admitted, &mut findings.gaps);
     // A policy that sees no request cannot lock out a client.
-    if next.replay.reads_requests() {
-        findings.caveats = routes::caveats(reports);
+    if next.replay.reads_requests() && !reports.is_empty() {
+        findings.caveats = routes::caveats(next.view, reports);
     }
 
     let mut recent = Lockouts::default();

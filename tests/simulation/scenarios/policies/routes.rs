@@ -166,6 +166,23 @@ fn a_node_of_an_older_release_contributes_its_sample() {
 }
 
 #[test]
+fn a_node_that_is_down_is_named() {
+    run(async {
+        let mut cluster = with_probe(186).await;
+        cluster.request(3, Method::GET, "/a", "").await;
+        cluster.kill(3);
+        sleep_ms(30_000).await;
+
+        let rehearsal = post(&cluster, "probe/rehearse", json!({ "config": "echo /a" }), 200).await;
+        let routes = get(&cluster, "/admin/policy-routes").await;
+        for report in [rehearsal, routes] {
+            let caveat = "on node 3, requests are unknown, because no process is running or reachable";
+            assert!(texts(&report["caveats"]).contains(&caveat), "{report}");
+        }
+    });
+}
+
+#[test]
 fn a_header_is_blamed_only_if_it_may_be_the_cause() {
     run(async {
         let cluster = with_probe(183).await;
