@@ -37,6 +37,7 @@ fn a_pulled_policy_is_tested_offline() {
         }
         ensure!(fs::read(path("rules.wasm"))? == prebuilt("rules")?);
         policy("test rules.wasm gpu.toml --config rules.config", 0, "1 of 1 case passed").await?;
+        policy("test rules.wasm gpu.toml", 1, "runs without any rules").await?;
 
         fs::write(path("rules.config"), "# edited")?;
         policy("pull", 1, "rules.config exists with other contents").await?;
@@ -46,7 +47,7 @@ fn a_pulled_policy_is_tested_offline() {
         fs::remove_file(path("rules.config"))?;
         policy("activate native", 0, "").await?;
         policy("pull", 1, "the native rule has no component").await?;
-        policy("pull unknown", 1, "has no policy `unknown`").await?;
+        policy("pull unknown", 1, "has no policy `unknown`: `headwater policy list`").await?;
         policy("pull rules --json", 0, r#""config": "rules.config""#).await?;
         ensure!(fs::read_to_string(path("rules.config"))? == RULES);
         Ok(())

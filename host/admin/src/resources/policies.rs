@@ -304,17 +304,13 @@ pub fn resolve(view: &View, reference: &str) -> Result<Digest, Problem> {
     let matches: Vec<_> = view.policies().map(|policy| policy.digest).filter(has_prefix).collect();
     match matches.as_slice() {
         [digest] => Ok(*digest),
-        [] if headwater_policy::shipped::get(reference)
-            .is_some_and(|it| it != headwater_policy::builtin().1) =>
-        {
-            Err(Problem::absent(format!(
-                "the cluster has no policy `{reference}`: add it with `headwater policy push builtin:{reference} \
-                 --name {reference}`"
-            )))
-        }
+        [] if headwater_policy::shipped::get(reference).is_some() => Err(Problem::absent(format!(
+            "the cluster has no policy `{reference}`: add it with `headwater policy push builtin:{reference} \
+             --name {reference}`"
+        ))),
         [] => Err(Problem::absent(format!(
-            "the cluster has no policy `{reference}`. `native` is the built-in rule; `headwater policy push \
-             builtin --name least-ratio` restores the built-in component"
+            "the cluster has no policy `{reference}`: `headwater policy list` shows its policies. Give a name, or \
+             at least {MIN_DIGEST_PREFIX} digits of a digest"
         ))),
         many => Err(Problem::conflict(format!(
             "ambiguous prefix `{reference}`: it matches {} digests",

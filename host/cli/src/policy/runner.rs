@@ -60,7 +60,12 @@ impl Runner<'_> {
     /// is tested, so they replace those of a scenario.
     fn config_for(&self, scenario: &Scenario) -> Config {
         let own = scenario.suite.config();
-        let Some(given) = self.source.config.as_ref().or(self.inherited.as_ref()) else { return own };
+        let Some(given) = self.source.config.as_ref().or(self.inherited.as_ref()) else {
+            if own.is_empty() && is_rules(self.component) {
+                note!("{}: runs without any rules; pass them with --config", sanitize(&scenario.file));
+            }
+            return own;
+        };
         if own.is_empty() || is_rules(self.component) {
             return given.clone();
         }

@@ -123,7 +123,8 @@ impl Reserved<'_> {
     /// Handles the request.
     pub async fn handle(&self, rest: &str, exchange: &mut Exchange) -> Result<Response<Body>, Problem> {
         let Some(resource) = Resource::read(rest) else {
-            let text = "the reserved paths are __ds/jwks.json and __ds/subscriptions/{id}";
+            let text = "no such route: those below __ds/ are appends, jwks.json, renew, signed-urls, streams, \
+                        subscriptions/{id}, trim and usage";
             return Ok(Error::new(StatusCode::NOT_FOUND, "SUBSCRIPTION_NOT_FOUND", text).into_response());
         };
 
