@@ -108,3 +108,25 @@ fn a_lost_log_is_reported_and_the_command_continues() {
         Ok(())
     });
 }
+
+#[test]
+fn a_job_outlives_the_stream_that_has_replaced_its_log() {
+    run(async {
+        let cluster = one_node().await?;
+        let script = "echo ready; read line; echo more; read line; sleep 3; exit 7";
+        let mut job = Process::start(&cluster, &format!("run /job -- sh -c '{script}'"))?;
+        expect_log(&cluster, "/job", "ready\n", "open").await?;
+
+        // No renewal may find the name free.
+        kill_process(job.pid, Signal::STOP)?;
+        headwater(&cluster, "delete /job", 0).await?;
+        headwater(&cluster, "create /job --content-type text/plain", 0).await?;
+        kill_process(job.pid, Signal::CONT)?;
+        job.write("\n").await?;
+        job.prints("continues without its log").await?;
+
+        headwater(&cluster, "close /job", 0).await?;
+        job.write("\n").await?;
+        job.exits(7).await
+    });
+}

@@ -149,8 +149,14 @@ impl Shared {
         };
         if !is_cancellation(&error) {
             let cause = error.to_string();
+            let was_deleted = is_deletion(&error);
             let _ = self.failure.set(error);
             note!("headwater: the command continues without its log: {}", sanitize(&cause));
+            // The name may now belong to another job, whose end must not stop this one.
+            if was_deleted {
+                return;
+            }
+
             // A job that is over its quota can still be cancelled.
             error = self.stream.keep_alive(interval).await;
         }
@@ -158,6 +164,11 @@ impl Shared {
             self.cancellation.cancel();
         }
     }
+}
+
+/// A stream that was deleted and created again does not know the producer, which is a conflict.
+fn is_deletion(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Gone | ErrorKind::Conflict)
 }
 
 /// The server's own close means only that it could not be reached, which must not end the job.
