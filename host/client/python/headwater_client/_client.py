@@ -12,7 +12,7 @@ import httpx
 
 from . import _protocol as protocol
 from ._connection import Connection, Request, TokenFunction
-from ._errors import HeadwaterError, bad_response, invalid_argument
+from ._errors import HeadwaterError, bad_response, invalid_argument, is_unrouted, not_routed
 from ._reader import AsyncReader
 from ._sender import DEFAULT_DELAY, Sender
 from ._types import Ending, History, Reason, StreamInfo
@@ -137,12 +137,17 @@ class AsyncHeadwater:
         """Deletes a stream, unless it is already gone."""
         path = protocol.stream_path(name)
         request = Request(f"delete {path}", "DELETE", path)
+        # From a URL that has identified itself, it is retried instead.
+        request.accepts = lambda response: is_unrouted(response) and not self._connection.is_proxys_404(response)
         try:
             response = await self._connection.send(request)
         except HeadwaterError as error:
             if error.code in ("not-found", "deleted"):
                 return
             raise
+
+        if is_unrouted(response):
+            raise not_routed(request.action)
         if response.status_code != 204:
             raise bad_response(request.action, response)
 

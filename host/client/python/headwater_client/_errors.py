@@ -58,6 +58,11 @@ def is_problem(response: httpx.Response) -> bool:
     return isinstance(problem(response).get("code"), str)
 
 
+def is_unrouted(response: httpx.Response) -> bool:
+    """Whether this is the response of Traefik, or another program in Go, to a path without a route."""
+    return response.status_code == 404 and response.content.strip() == b"404 page not found"
+
+
 def not_routed(action: str) -> HeadwaterError:
     cause = "a proxy responded with 404 in place of Headwater; check that the server runs, and the proxy's routes"
     return HeadwaterError(f"cannot {action}: {cause}", "http-404", 404)

@@ -1,4 +1,4 @@
-import { badResponse, hasCode, HeadwaterError, invalidArgument, NotRouted, parseJson } from "./errors.js"
+import { badResponse, expectGone, hasCode, HeadwaterError, invalidArgument, NotRouted, parseJson } from "./errors.js"
 import { Http, type Sender } from "./http.js"
 import { baseUrl, escapePath, streamPath } from "./names.js"
 import { append, close, closeReason, create, encode, JSON_TYPE, producerHeaders, randomId } from "./protocol.js"
@@ -118,7 +118,7 @@ export class Headwater {
       const { status } = await this.#http.send({ action, method: "DELETE", path })
       if (status !== 204) throw badResponse(action)
     } catch (error) {
-      if (!hasCode(error, "not-found", "deleted")) throw error
+      expectGone(action, error)
     }
   }
 

@@ -26,6 +26,7 @@ export interface ResponseHead {
 export class Refusal extends HeadwaterError {
   declare readonly status: number
   readonly #headers: ResponseHeaders
+  readonly #isUnrouted: boolean
 
   constructor(action: string, response: ResponseHead, body: string) {
     const problem = parseJson(body) as { code?: unknown; detail?: unknown } | null | undefined
@@ -34,6 +35,12 @@ export class Refusal extends HeadwaterError {
     const remedy = code === "token-missing" ? ". The client sends that header if you set its `token` option" : ""
     super(code ?? codeOfStatus(response, body), `cannot ${action}: ${detail}${remedy}`, { status: response.status })
     this.#headers = response.headers
+    this.#isUnrouted = response.status === 404 && body.trim() === "404 page not found"
+  }
+
+  /** Whether this is the response of Traefik, or another program in Go, to a path without a route. */
+  get isUnrouted(): boolean {
+    return this.#isUnrouted
   }
 
   get headers(): ResponseHeaders {
@@ -63,6 +70,12 @@ function codeOfStatus({ status, headers }: ResponseHead, body: string): string {
 
 export function hasCode(error: unknown, ...codes: string[]): boolean {
   return error instanceof HeadwaterError && codes.includes(error.code)
+}
+
+/** Throws unless the error shows that a stream is gone. Otherwise a deletion would succeed, and leave the data. */
+export function expectGone(action: string, error: unknown): void {
+  if (error instanceof Refusal && error.isUnrouted) throw new NotRouted(action)
+  if (!hasCode(error, "not-found", "deleted")) throw error
 }
 
 export function invalidArgument(message: string): HeadwaterError {

@@ -56,6 +56,11 @@ export async function checkDeletion(options) {
     }
   })
 
+  await check("a new client does not take a proxy's 404 for a deleted chat", async (prefix) => {
+    const unrouted = async () => new Response("404 page not found\n", { status: 404 })
+    await assert.rejects(deleteChat(new Headwater({ ...options, fetch: unrouted }), prefix), { code: "http-404" })
+  })
+
   await check("a failed deletion is repeated without listing, for a long and closed record", async (prefix) => {
     const site = new Site(options, prefix, { onRun })
     const record = `${prefix}/@headwater-turns-0`

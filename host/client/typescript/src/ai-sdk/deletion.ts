@@ -1,7 +1,7 @@
 // Deletes a chat. The record goes last, so that a repetition after a failure still finds the replies.
 
 import type { Headwater } from "../client.js"
-import { badResponse, hasCode, invalidArgument, Refusal } from "../errors.js"
+import { badResponse, expectGone, hasCode, invalidArgument, Refusal } from "../errors.js"
 import { streamPath } from "../names.js"
 import { listReplies, recordName, REPLY_ID, TurnRecord, unlessMissing } from "./record.js"
 import type { Turn } from "./route.js"
@@ -47,9 +47,13 @@ async function readGenerations(streams: Headwater, prefix: string): Promise<Gene
   const generations: Generation[] = []
   for (;;) {
     const name = recordName(prefix, generations.length)
-    const history = await unlessMissing(streams.history<Partial<Turn>>(name))
-    if (!history) return generations
-    generations.push({ name, end: history.offset, entries: history.messages })
+    try {
+      const history = await streams.history<Partial<Turn>>(name)
+      generations.push({ name, end: history.offset, entries: history.messages })
+    } catch (error) {
+      expectGone(`delete ${name}`, error)
+      return generations
+    }
   }
 }
 
