@@ -100,6 +100,7 @@ class Namespace:
 
     def record_volumes(self) -> set[str]:
         """Returns the volumes that are in use, and notes their reclaim policies."""
+        self.kubectl("wait", "pvc", "--all", "--for=jsonpath={.status.phase}=Bound", f"--timeout={PATIENCE}s")
         volumes = {claim["spec"]["volumeName"] for claim in self.get("pvc")["items"]}
         for name in volumes:
             self.reclaim_policies.setdefault(name, self.get("pv", name)["spec"]["persistentVolumeReclaimPolicy"])
