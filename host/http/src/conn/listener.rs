@@ -28,7 +28,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::task::TaskTracker;
 
 /// After an error of `accept`: long enough for a descriptor to come free.
@@ -175,13 +175,26 @@ async fn reject(
     connection: Box<dyn Connection>,
     builder: Arc<Builder<Executor>>,
     unavailable: Unavailable,
-    stop: watch::Receiver<bool>,
+    mut stopping: watch::Receiver<bool>,
     held: impl Send + Unpin + 'static,
 ) {
+    // HTTP/2 has no `Connection: close`. Without a GOAWAY, a client that retries would stay here for ever.
+    let first_request = Notify::new();
+    let requests = |request| {
+        first_request.notify_one();
+        unavailable.clone().respond(request)
+    };
+    let stop = async {
+        tokio::select! {
+            biased;
+            _ = stopping.wait_for(|stop| *stop) => {}
+            () = first_request.notified() => {}
+        }
+    };
+
     let timeouts = Timeouts { first: REJECT_TIMEOUT, between: REJECT_TIMEOUT, stuck: REJECT_TIMEOUT };
-    let requests = |request| unavailable.clone().respond(request);
     let handlers = Handlers { requests, refusals: Problem::unreadable };
-    connection::serve(connection, &builder, &unavailable.env, timeouts, stop, held, handlers).await;
+    connection::serve_until(connection, &builder, &unavailable.env, timeouts, stop, held, handlers).await;
 }
 
 /// Serves only the routes of the `process`, until cancelled. Other requests get 503, because an unaccepted connection
@@ -314,6 +327,25 @@ mod tests {
         assert!(stuck.into_body().collect().await.is_err(), "the unread response was never reset");
         let taken = proxy.send_request(post("/large", 0)).await.unwrap();
         assert_eq!(taken.into_body().collect().await.unwrap().to_bytes().len(), PIECE * PIECES);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_rejected_http2_connection_is_closed_after_its_responses() {
+        let (client, server) = tokio::io::duplex(1 << 16);
+        let (_stop, stopped) = watch::channel(false);
+        let builder = Arc::new(rejecting_builder(&env()));
+        let unavailable = Unavailable::without_node(env(), ProcessRoutes::default());
+        tokio::spawn(reject(Box::new(server), builder, unavailable, stopped, ()));
+        let (mut proxy, driver) = http2::handshake(TokioExecutor::new(), TokioIo::new(client)).await.unwrap();
+        tokio::spawn(driver);
+
+        let responses = [proxy.send_request(post("/a", 1)), proxy.send_request(post("/b", 1))];
+        for response in responses {
+            assert_eq!(response.await.unwrap().status(), 503);
+        }
+
+        env().clock.sleep(REJECT_TIMEOUT / 5).await;
+        assert!(proxy.is_closed(), "a retry would get 503 again");
     }
 
     /// Some load balancers end each body so.

@@ -32,7 +32,7 @@ impl Unavailable {
         Unavailable { env, process, node: None, why }
     }
 
-    /// The response also closes the connection.
+    /// The response also closes an HTTP/1 connection.
     pub async fn respond(self, request: Request<Incoming>) -> Response<Body> {
         let (head, body) = request.into_parts();
         let id = response::request_id(&head.headers, || self.env.entropy.u64());
