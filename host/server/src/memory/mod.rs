@@ -29,6 +29,8 @@ const LIMIT_PER_RELEASABLE_STREAM: u64 = 64 << 10;
 const LIMIT_PER_UNSENT_BYTE: u64 = 16 << 10;
 const MIN_UNSENT: u64 = 16 << 10;
 const MAX_UNSENT: u64 = 128 << 10;
+/// Without a limit. With less, a catch-up read needs more writes, and so more CPU time.
+const DEFAULT_UNSENT: u32 = 1 << 20;
 
 const RELIEF_INTERVAL: Duration = Duration::from_secs(1);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
@@ -46,8 +48,10 @@ pub fn max_open(configured: usize, budget: MemoryBudget) -> usize {
 
 /// The unsent bytes that a client's socket may hold. The kernel would allow megabytes, and charge them to the container.
 pub fn max_unsent(budget: MemoryBudget) -> u32 {
-    let bytes = budget.limit().map_or(MAX_UNSENT, |limit| limit / LIMIT_PER_UNSENT_BYTE);
-    bytes.clamp(MIN_UNSENT, MAX_UNSENT) as u32
+    match budget.limit() {
+        Some(limit) => (limit / LIMIT_PER_UNSENT_BYTE).clamp(MIN_UNSENT, MAX_UNSENT) as u32,
+        None => DEFAULT_UNSENT,
+    }
 }
 
 /// The default stream settings, sized for the budget.
