@@ -212,7 +212,8 @@ impl StateMachine {
 
         let began = self.env.clock.monotonic();
         let is_quick = self.is_quick_placement(&entry);
-        let mut state = self.state.clone();
+        // Boxed, because an unoptimised build has many copies of this future on its stack.
+        let mut state = Box::new(self.state.clone());
         let placement = self.placement.clone();
         #[cfg(feature = "faults")]
         let (entry, placement) = planted::diverge(self.node, entry, placement).await;
@@ -239,7 +240,7 @@ impl StateMachine {
 
         let Ok((state, outcomes)) = result else {
             // Rows that a lost write has left can break any invariant. Without a repair, each restart would panic too.
-            let state = self.state.clone();
+            let state = Box::new(self.state.clone());
             self.env.blocking(move || state.verify_rows()).await;
             return Err(io::Error::other(format!(
                 "applying entry {index} panicked; this is a bug: report it"
@@ -254,7 +255,7 @@ impl StateMachine {
         }
 
         let replaced = state.active_policy().policy != self.state.active_policy().policy;
-        self.state = state;
+        self.state = *state;
         if policy_engine.is_some() {
             let mut decided = self.state.decided_after(index - 1).map(|(_, event)| event);
             self.warm_activation =
