@@ -1,5 +1,5 @@
-//! Members whose states diverge, because a policy decides differently on one machine or (with the `faults`
-//! feature) because apply skips a command.
+//! Members whose states diverge, because a policy decides differently on one machine or because a fail
+//! point makes apply skip a command.
 
 use crate::harness::{Node, Setup, assert_converged, create, logging, run, start, start_bare, until};
 use headwater_env::sim::World;

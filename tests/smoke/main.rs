@@ -6,8 +6,11 @@ mod cores;
 mod failover;
 mod hot_swap;
 mod quickstart;
+// The simulation needs fail points.
+#[cfg(any(debug_assertions, feature = "faults"))]
 mod seeds;
 
+#[cfg(any(debug_assertions, feature = "faults"))]
 #[allow(unused, clippy::unwrap_used, reason = "shared with the other simulations")]
 #[path = "../simulation"]
 mod simulation {
@@ -15,4 +18,5 @@ mod simulation {
     pub mod chaos;
     pub mod harness;
 }
+#[cfg(any(debug_assertions, feature = "faults"))]
 use simulation::harness;

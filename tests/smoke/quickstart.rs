@@ -107,8 +107,9 @@ fn dev_serves_and_exits_cleanly() {
             None,
         )?;
         ensure!(directory.join("mine/sdk/wit/0.3.0/policy.wit").is_file());
+        let has_fail_points = cfg!(any(debug_assertions, feature = "faults")) && release_binary().is_none();
         let fail_points = client.get(format!("http://127.0.0.1:{}/admin/faults", dev.port + 100));
-        fail_points.send().await?.expect(if release_binary().is_some() { 404 } else { 200 })?;
+        fail_points.send().await?.expect(if has_fail_points { 200 } else { 404 })?;
 
         dev.interrupt()?;
         let code = dev.ended().await?;

@@ -76,7 +76,7 @@ pub fn table() -> RouteTable {
             routes!(retention::trim),
         ],
         undocumented: vec![
-            #[cfg(feature = "faults")]
+            #[cfg(any(debug_assertions, feature = "faults"))]
             crate::resources::faults::router(),
         ],
     }

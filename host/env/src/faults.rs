@@ -1,4 +1,4 @@
-//! Fail points and clock skew for tests. Compiled only with the `faults` feature.
+//! Fail points and clock skew for tests. Compiled only with debug assertions or the `faults` feature.
 //!
 //! A fail point is a named place in the code. `HEADWATER_FAULTS` (`name=action;name=action`) arms fail
 //! points at startup, and [`set`], which the admin API exposes, arms them at run time.

@@ -8,7 +8,7 @@
 mod backoff;
 mod counters;
 mod disk;
-#[cfg(feature = "faults")]
+#[cfg(any(debug_assertions, feature = "faults"))]
 #[allow(clippy::disallowed_methods, reason = "fail points have no `Env`")]
 pub mod faults;
 mod histogram;
@@ -211,17 +211,17 @@ pub trait Listener: Send + Sync {
 
 /// Declares a fail point. `fail_point!("name")` waits or aborts the process when armed;
 /// `fail_point!("name", { … })` also runs the block when the action is `error`. Expands to nothing unless
-/// the calling crate has its `faults` feature enabled.
+/// the calling crate has debug assertions or its `faults` feature.
 #[macro_export]
 macro_rules! fail_point {
     ($name:expr) => {
-        #[cfg(feature = "faults")]
+        #[cfg(any(debug_assertions, feature = "faults"))]
         {
             let _ = $crate::faults::point($name).await;
         }
     };
     ($name:expr, $error:block) => {
-        #[cfg(feature = "faults")]
+        #[cfg(any(debug_assertions, feature = "faults"))]
         if $crate::faults::point($name).await {
             $error
         }
@@ -232,13 +232,13 @@ macro_rules! fail_point {
 #[macro_export]
 macro_rules! fail_point_blocking {
     ($name:expr) => {
-        #[cfg(feature = "faults")]
+        #[cfg(any(debug_assertions, feature = "faults"))]
         {
             let _ = $crate::faults::point_blocking($name);
         }
     };
     ($name:expr, $error:block) => {
-        #[cfg(feature = "faults")]
+        #[cfg(any(debug_assertions, feature = "faults"))]
         if $crate::faults::point_blocking($name) {
             $error
         }

@@ -19,30 +19,30 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 
-/// The machine's clocks. With the feature `faults`, `HEADWATER_FAULT_CLOCK_OFFSET_MS` moves the wall clock and
+/// The machine's clocks. In builds with fail points, `HEADWATER_FAULT_CLOCK_OFFSET_MS` moves the wall clock and
 /// `HEADWATER_FAULT_CLOCK_PER_MILLE` makes all of them run too fast or too slow.
 pub(crate) struct RealClock {
     offset_ms: i64,
-    #[cfg(feature = "faults")]
+    #[cfg(any(debug_assertions, feature = "faults"))]
     drift: crate::faults::Drift,
 }
 
 impl RealClock {
     pub(crate) fn new() -> RealClock {
-        #[cfg(feature = "faults")]
+        #[cfg(any(debug_assertions, feature = "faults"))]
         let offset_ms = crate::faults::clock_offset_ms();
-        #[cfg(not(feature = "faults"))]
+        #[cfg(not(any(debug_assertions, feature = "faults")))]
         let offset_ms = 0;
         RealClock {
             offset_ms,
-            #[cfg(feature = "faults")]
+            #[cfg(any(debug_assertions, feature = "faults"))]
             drift: crate::faults::Drift::new(platform::monotonic_time()),
         }
     }
 
     fn read(&self, clock: fn() -> Duration) -> Duration {
         let time = clock();
-        #[cfg(feature = "faults")]
+        #[cfg(any(debug_assertions, feature = "faults"))]
         let time = self.drift.apply(time, platform::monotonic_time());
         time
     }

@@ -33,7 +33,7 @@ pub fn exit_node(message: &str) {
     if EXIT_ON_PANIC.load(Relaxed) {
         crate::stderr::exit_with(1, message);
     }
-    #[cfg(feature = "faults")]
+    #[cfg(any(debug_assertions, feature = "faults"))]
     crate::faults::exit_scope();
 }
 
@@ -45,7 +45,7 @@ pub fn critical<F: Future>(name: &'static str, task: F) -> impl Future<Output = 
             return task.as_mut().poll(cx);
         }
         let poll = AssertUnwindSafe(|| {
-            #[cfg(feature = "faults")]
+            #[cfg(any(debug_assertions, feature = "faults"))]
             assert!(!crate::faults::point_blocking(&format!("task.{name}")), "fail point task.{name}");
             task.as_mut().poll(cx)
         });

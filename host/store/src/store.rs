@@ -252,7 +252,7 @@ impl Store {
 
     /// A store for simulations: objects live in `objects`, and file WALs in the existing directory `root` of
     /// `env.disk`.
-    #[cfg(feature = "faults")]
+    #[cfg(any(debug_assertions, feature = "faults"))]
     pub fn with_file_wal(objects: Arc<dyn ObjectStore>, root: &std::path::Path, env: Env) -> Store {
         // The cluster id is not on that disk, so the directories must not check for it.
         let folders = Folders::new(root.to_owned(), env.disk.clone(), PinnedClusterId::default());

@@ -5,6 +5,7 @@
 
 use serde_json::Value;
 use spdx::{Expression, Licensee, ParseMode};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
@@ -45,16 +46,34 @@ const FOUNDATION: [&str; 2] = ["env", "metadata"];
 /// Further dependencies that only a crate's tests may have.
 const TEST_ONLY: [(&str, &str); 1] = [("stream", "policy")];
 
-fn cargo_metadata(arguments: &[&str]) -> Value {
+fn cargo(command: &[&str], arguments: &[&str]) -> String {
     let output = Command::new(env!("CARGO"))
-        .args(["metadata", "--format-version", "1", "--locked"])
+        .args(command)
+        .arg("--locked")
         .args(arguments)
         // In the directory of a member, that is the only default member.
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
         .output()
-        .expect("cannot run cargo metadata");
+        .expect("cannot run cargo");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    serde_json::from_slice(&output.stdout).expect("cargo metadata prints JSON")
+    String::from_utf8(output.stdout).expect("cargo prints UTF-8")
+}
+
+fn cargo_metadata(arguments: &[&str]) -> Value {
+    let printed = cargo(&["metadata", "--format-version", "1"], arguments);
+    serde_json::from_str(&printed).expect("cargo metadata prints JSON")
+}
+
+/// The packages that `cargo tree` selects, each with its features.
+fn features(arguments: &[&str]) -> BTreeSet<(String, String)> {
+    let printed = cargo(&["tree", "--prefix", "none", "--format", "{p}|{f}|"], arguments);
+    let mut packages = BTreeSet::new();
+    for line in printed.lines() {
+        if let [package, features, _] = Vec::from_iter(line.split('|'))[..] {
+            packages.insert((package.to_owned(), features.to_owned()));
+        }
+    }
+    packages
 }
 
 #[test]
@@ -129,6 +148,20 @@ fn cargo_run_starts_the_server_and_cargo_test_has_every_crate() {
         let is_default = metadata["workspace_default_members"].as_array().unwrap().contains(&package["id"]);
         assert!(is_default || !has_tests, "add {} to default-members", package["name"]);
     }
+}
+
+/// A feature that only tests enable would make `cargo test` rebuild its crate, and all that depend on it.
+#[test]
+fn cargo_test_reuses_the_build_of_cargo_run() {
+    let product = features(&["--edges", "no-dev", "--package", "headwater"]);
+    let product = BTreeSet::from_iter(product.into_iter().map(|(package, _)| package));
+    assert!(product.iter().any(|package| package.starts_with("tokio v")), "{product:?}");
+
+    let run = features(&["--edges", "no-dev"]);
+    let test = features(&[]);
+    let rebuilt = run.difference(&test).filter(|(package, _)| product.contains(package));
+    let rebuilt = Vec::from_iter(rebuilt.map(|(package, _)| package));
+    assert!(rebuilt.is_empty(), "enable the tests' features of {rebuilt:?} in tests/harness/Cargo.toml");
 }
 
 #[test]

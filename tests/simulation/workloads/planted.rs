@@ -1,7 +1,7 @@
 //! Shows that the seeded workloads and their checkers find real bugs.
 //!
-//! Each bug sits in the product code behind a `bug.*` fail point, so it exists only with the `faults`
-//! feature. The workloads are those that `seeds.rs` runs, where the same seeds pass.
+//! Each bug sits in the product code behind a `bug.*` fail point, so the shipped binary does not have
+//! it. The workloads are those that `seeds.rs` runs, where the same seeds pass.
 
 use super::chaos::{Options, wal_of};
 use super::seeds::{ANY_NODE, AVAILABILITY, CHAOS, CONSTRAINTS, DISASTER, WAL_STORES, WRONG_STORE, Workload};

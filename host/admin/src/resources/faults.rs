@@ -1,4 +1,4 @@
-//! Fail points. Only in test builds.
+//! Fail points. Only with debug assertions or the `faults` feature.
 
 use crate::Problem;
 use crate::body::Json;

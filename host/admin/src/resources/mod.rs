@@ -7,7 +7,7 @@ pub mod defaults;
 pub mod erasure;
 pub mod events;
 pub mod explain;
-#[cfg(feature = "faults")]
+#[cfg(any(debug_assertions, feature = "faults"))]
 pub mod faults;
 pub mod health;
 pub mod metrics;

@@ -5,7 +5,7 @@
 //! afterwards. The subprocess has low priority unless the node is waiting for it.
 
 use super::Code;
-#[cfg(feature = "faults")]
+#[cfg(any(debug_assertions, feature = "faults"))]
 use super::shared::get_or_compile;
 use crate::engine::{self, Limits};
 use headwater_metadata::Digest;
@@ -131,7 +131,7 @@ pub(crate) fn compile(component: &[u8], budget: Budget) -> Result<Code, CompileE
     })
 }
 
-#[cfg(not(feature = "faults"))]
+#[cfg(not(any(debug_assertions, feature = "faults")))]
 fn get_or_compile<T>(_: &[u8], _: Option<Budget>, compile: impl FnOnce() -> T) -> T {
     compile()
 }

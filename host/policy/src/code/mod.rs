@@ -24,7 +24,7 @@
 
 mod cache;
 mod compile;
-#[cfg(feature = "faults")]
+#[cfg(any(debug_assertions, feature = "faults"))]
 mod shared;
 
 pub use cache::CompilationCache;

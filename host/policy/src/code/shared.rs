@@ -1,5 +1,5 @@
 //! Shares compiled code between the processes of one test run, which would otherwise compile the same policies
-//! thousands of times. Only with the `faults` feature, which the shipped binary does not have.
+//! thousands of times. Only in builds with fail points, which the shipped binary does not have.
 
 #![allow(clippy::disallowed_methods, reason = "the files are outside any node, simulated or not")]
 

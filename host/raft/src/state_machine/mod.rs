@@ -6,7 +6,7 @@
 pub(crate) mod cache;
 mod creations;
 pub(crate) mod file;
-#[cfg(feature = "faults")]
+#[cfg(any(debug_assertions, feature = "faults"))]
 mod planted;
 pub(crate) mod publish;
 mod recent;
@@ -52,7 +52,7 @@ pub(crate) type FlushSlot = Arc<Mutex<Option<(u64, Flushed)>>>;
 /// The state machine.
 pub(crate) struct StateMachine {
     env: Env,
-    #[cfg(feature = "faults")]
+    #[cfg(any(debug_assertions, feature = "faults"))]
     node: metadata::NodeId,
     placement: Arc<dyn Placement>,
     counters: Arc<Counters>,
@@ -115,7 +115,7 @@ impl StateMachine {
         let published = Published::new(&state, meta.last_log_id);
         Ok(StateMachine {
             env: dir.env.clone(),
-            #[cfg(feature = "faults")]
+            #[cfg(any(debug_assertions, feature = "faults"))]
             node: dir.node(),
             placement,
             counters: peers.counters.clone(),
@@ -215,7 +215,7 @@ impl StateMachine {
         // Boxed, because an unoptimised build has many copies of this future on its stack.
         let mut state = Box::new(self.state.clone());
         let placement = self.placement.clone();
-        #[cfg(feature = "faults")]
+        #[cfg(any(debug_assertions, feature = "faults"))]
         let (entry, placement) = planted::diverge(self.node, entry, placement).await;
         // Only a fail point takes time up to here. It stands for a slow policy.
         let delay = policy_engine.map(|_| self.env.clock.monotonic().saturating_sub(began));
