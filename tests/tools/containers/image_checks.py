@@ -23,6 +23,10 @@ def expect_first_process(container: str) -> None:
     expect(state["Running"] and not state["OOMKilled"], f"{container} is in the state {state}")
 
 
+def is_running(container: str) -> bool:
+    return bool(inspect(container)["State"]["Running"])
+
+
 def memory_limit(mib: int) -> list[str]:
     return [f"--memory={mib}m", f"--memory-swap={mib}m"]
 
@@ -108,8 +112,8 @@ def overlapping_deployment(service: Service) -> None:
         expect_first_process(old)
 
 
-@PART.check
-def too_small_for_the_policy(service: Service) -> None:
+def deploy_typescript_policy(service: Service, container: str) -> None:
+    """Its compilation needs more than the half of 128 MiB that a node gives the compiler."""
     project = service.trial.directory / "rooms"
     run("headwater", "policy", "new", project.name, "--language", "typescript", cwd=project.parent)
     (project / "node_modules").symlink_to(ROOT / "host/cli/typescript/node_modules")
@@ -117,10 +121,33 @@ def too_small_for_the_policy(service: Service) -> None:
     component = project / "rooms.wasm"
     component.chmod(0o644)
 
+    docker("cp", component, f"{container}:/tmp")
+    docker("exec", container, "headwater", "policy", "deploy", "--trusted", "/tmp/rooms.wasm")
+
+
+@PART.check
+def too_small_to_replay_placements(service: Service) -> None:
     old = service.start("old")
-    docker("cp", component, f"{old}:/tmp")
-    docker("exec", old, "headwater", "policy", "deploy", "--trusted", "/tmp/rooms.wasm")
+    deploy_typescript_policy(service, old)
     with producing(service.client) as producer:
+        new = service.launch("new", "--restart=no", *memory_limit(128))
+        eventually("the cause in the log", lambda: "compilation exceeded the memory limit" in logs(new))
+
+        # Whether the policy fits into the node's own process depends on the build.
+        eventually("an exit or a takeover", lambda: not is_running(new) or "ready" in probes(new))
+        if is_running(new):
+            service.route_to(new)
+        else:
+            expect("no longer serving" not in logs(old), "the healthy container was displaced")
+        producer.advance()
+
+
+@PART.check
+def too_small_for_the_policy(service: Service) -> None:
+    old = service.start("old")
+    with producing(service.client) as producer:
+        # The streams are placed already, so the log does not need this policy.
+        deploy_typescript_policy(service, old)
         code, log = service.exit_of("beside", *memory_limit(128))
         expect(code == 1, f"beside a healthy container, the small one exited with {code}")
         expect_text(log.splitlines()[-1], "cannot load the active policy")

@@ -5,7 +5,7 @@
 //! the state.
 
 use super::{Compiled, HostFailure, NotReady, Policies, PolicyEntry, should_log};
-use crate::code::{Budget, CompileError, compile, compile_in_process};
+use crate::code::{Budget, Code, CompileError, compile, compile_in_process};
 use crate::counters::Cause;
 use crate::engine::Limits;
 use crate::fault::Fault;
@@ -36,6 +36,21 @@ impl Compiled {
     }
 }
 
+/// The other nodes have a result, so this one must compute it whatever that costs.
+fn compile_for_apply(policy: Digest, component: &[u8]) -> Result<Code, CompileError> {
+    match compile(component, Budget::URGENT) {
+        Err(CompileError::TooCostly(why) | CompileError::Host(why)) => {
+            // If the kernel now kills the node for its memory, only this line explains it.
+            tracing::warn!(
+                %policy, %why,
+                "compiling the policy in the node's own process, without limits, because the metadata log needs it"
+            );
+            compile_in_process(component)
+        }
+        done => done,
+    }
+}
+
 impl Policies {
     /// Runs `call` for apply, which waits for the component, its compilation and host resources.
     fn run_for_apply<T>(
@@ -47,11 +62,7 @@ impl Policies {
         let Some(entry) = self.await_arrival(policy) else {
             self.stop(policy, "the component to be replicated".to_owned());
         };
-        // The other nodes have a result, so this one must compute it however long that takes.
-        let compile = |component: &[u8]| match compile(component, Budget::URGENT) {
-            Err(CompileError::TooCostly(_) | CompileError::Host(_)) => compile_in_process(component),
-            done => done,
-        };
+        let compile = |component: &[u8]| compile_for_apply(policy, component);
         let attempt = || {
             let compiled =
                 self.compiled(&entry, compile).map_err(Fault::host)?.as_ref().map_err(|_| broken())?;
