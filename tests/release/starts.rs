@@ -33,6 +33,11 @@ impl Record {
         let mut records = Vec::new();
         for path in files_below(&sandbox.root().join("store/starts")) {
             let nonce = path.file_name().context("no name")?.to_string_lossy().into_owned();
+            // The store writes `NAME#1` and then renames it.
+            if nonce.contains('#') {
+                continue;
+            }
+
             let fields = fs::read_to_string(&path)?.parse()?;
             records.push(Record { nonce, fields });
         }
