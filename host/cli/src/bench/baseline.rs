@@ -80,7 +80,8 @@ fn timed(
     let mut row = Measurement::default();
     for iteration in 0.. {
         let start = driver.env.clock.monotonic();
-        if start - begin >= args.duration / 2 || driver.stop.is_cancelled() {
+        let is_over = iteration > 0 && start - begin >= args.duration / 2;
+        if is_over || driver.stop.is_cancelled() {
             break;
         }
         write(iteration)?;

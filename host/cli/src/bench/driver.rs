@@ -160,7 +160,9 @@ impl Run {
                 stop.run_until_cancelled(self.driver.env.clock.sleep(wait)).await;
             }
             let sent = self.elapsed();
-            if stop.is_cancelled() || self.schedule.is_over(sent, result.errors) {
+            // On a busy machine, a short run can be over before its first operation starts.
+            let is_over = number > 0 && self.schedule.is_over(sent, result.errors);
+            if stop.is_cancelled() || is_over {
                 break;
             }
 

@@ -26,7 +26,7 @@ impl Report {
         ensure!(
             row.latencies.count() > 0,
             "{name}: no request succeeded: {}",
-            row.error.as_deref().unwrap_or("--duration is too short")
+            row.error.as_deref().unwrap_or("none was sent")
         );
         note!("{name}: {:.0} per second", row.rate());
         if let Some(error) = &row.error {

@@ -138,6 +138,18 @@ async fn measures_a_server_under_a_base_path_and_deletes_its_streams() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_run_that_is_over_at_its_start_measures_one_request() {
+    let server = Server::start(|_, _| None).await;
+    let mut args = parse("--url http://node/v1/ --no-baseline --streams 4 --connections 2").unwrap();
+    args.duration = Duration::ZERO;
+
+    let report = benchmark(&args, &server.world.env("client"), &server.stop).await.unwrap().json();
+    for name in ["append", "catch-up read"] {
+        assert_eq!(row(&report, name)["count"], 1, "{report}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn redirects_are_followed_once_and_headers_stay_with_their_origin() {
     let server = Server::start(|request, _| {
         let redirect = status(308).header("location", format!("//node:81{}", request.uri));
