@@ -76,6 +76,8 @@ fn readers_share_one_upstream_and_a_stalled_one_misses_nothing() {
 fn the_owner_pushes_small_appends_to_a_lone_reader() {
     scenario(async |cluster| {
         start(cluster).await?;
+        // Only an owner with a lease pushes.
+        sleep_ms(2_000).await;
         let mut reader = [cluster.tail_events(3, SSE).await?];
         for record in ["first", "second"] {
             deliver(cluster, &mut reader, record).await?;
