@@ -2,6 +2,7 @@
 // must equal its copy, and the command must succeed once the copies that it would name are deleted.
 import assert from "node:assert/strict"
 import { createHash } from "node:crypto"
+import { setTimeout as sleep } from "node:timers/promises"
 import { isDeepStrictEqual } from "node:util"
 import { end } from "../end.js"
 import {
@@ -65,6 +66,16 @@ function changesOf(prefix, pick) {
   return { put, changes }
 }
 
+// A change may get a 503, for example if it races with the background deletion of an expired stream.
+async function apply(step, url, label) {
+  let response = await step(url)
+  if (response.status === 503) {
+    await sleep(1000 * Number(response.headers["retry-after"]))
+    response = await step(url)
+  }
+  assert.ok(response.status < 500, `${label}: ${url}: ${response.status} ${response.body}`)
+}
+
 async function follow(id, source, destination, isRemedied) {
   const [from, to, label] = [`${source}/from${id}/`, `${destination}/to${id}/`, `seed ${seed}, run ${id}`]
   const pick = picker(label)
@@ -86,7 +97,7 @@ async function follow(id, source, destination, isRemedied) {
     resume = undefined
     await run.until(() => resume)
     for (const name of NAMES) {
-      for (const step of pick(changes)) assert.ok((await step(from + name)).status < 500, label)
+      for (const step of pick(changes)) await apply(step, from + name, label)
       // As if the copy had expired.
       if (pick(NAMES) === name) await send("DELETE", to + name)
     }
