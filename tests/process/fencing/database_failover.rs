@@ -72,6 +72,12 @@ impl Failover {
         append(&cluster, "/released", "kept;").await?;
         node.terminate().await?;
         node.start().await?;
+        // A recovery ends by advancing the GC watermark. If only that survived the failover, a restore would refuse.
+        eventually("the recovery of the first session", || async {
+            ensure!(node.log_since_start().contains("recovered a session"));
+            Ok(())
+        })
+        .await?;
         cluster.client().create(node.url("/open")).await?;
         append(&cluster, "/open", "kept;").await?;
         cluster.client().create(node.url("/unopened")).await?;
