@@ -101,7 +101,9 @@ impl Seen {
         let mut ticks = tokio::time::interval(pace);
         for turn in 0_u64.. {
             let url = format!("{base}/swap/{lane}/{turn}");
-            let reads = (0..READS).map(|read| if read % 2 == 0 { "GET" } else { "HEAD" });
+            // Clients in lockstep could place all of their streams under the same policy.
+            let read_count = if turn == 0 { lane % READS } else { READS };
+            let reads = (0..read_count).map(|read| if read % 2 == 0 { "GET" } else { "HEAD" });
             for method in ["PUT", "POST"].into_iter().chain(reads).chain(["DELETE"]) {
                 ticks.tick().await;
                 if self.stop.load(Relaxed) {
