@@ -85,6 +85,14 @@ pub const RELEASE_C0FCA0AA: Release = Release {
     checksums: "e0991ea1101ad6206ebe58ded50e2d7aaee1688542ef718f958593bd99b6c42c",
 };
 
+pub const RELEASE_0DD7ACE6: Release = Release {
+    commit: "0dd7ace6",
+    version: "0.1.6",
+    cluster_version: V20,
+    database_started: None,
+    checksums: "40d436831b0def9e488b0c9dc7644a0c8ecf4a740f09e8411d88c61ebe16c8e8",
+};
+
 /// The binary of the previous release, which only the long tests have.
 pub fn previous_binary() -> Result<PathBuf> {
     let path = std::env::var_os("HEADWATER_TEST_PREVIOUS_BINARY");
@@ -105,6 +113,9 @@ macro_rules! test_releases {
         $($crate::fixtures::test_releases!(@$releases $test);)+
     };
     (@all $test:ident) => {
+        $crate::fixtures::test_releases!(@[until_c0fca0aa, r0dd7ace6] $test);
+    };
+    (@until_c0fca0aa $test:ident) => {
         $crate::fixtures::test_releases!(@[until_7075317b, c0fca0aa] $test);
     };
     (@until_7075317b $test:ident) => {
@@ -137,6 +148,9 @@ macro_rules! test_releases {
     (@c0fca0aa $test:ident) => {
         $crate::fixtures::test_releases!(@one $test, release_c0fca0aa, RELEASE_C0FCA0AA);
     };
+    (@r0dd7ace6 $test:ident) => {
+        $crate::fixtures::test_releases!(@one $test, release_0dd7ace6, RELEASE_0DD7ACE6);
+    };
     (@one $test:ident, $name:ident, $release:ident) => {
         #[tokio::test]
         async fn $name() -> anyhow::Result<()> {
@@ -155,7 +169,7 @@ impl Release {
     pub fn policies(self) -> PathBuf {
         let source = match self.commit {
             "da8f3764" => RELEASE_F6034DE6,
-            "7075317b" | "c0fca0aa" => RELEASE_E64C2242,
+            "7075317b" | "c0fca0aa" | "0dd7ace6" => RELEASE_E64C2242,
             _ => self,
         };
         source.path("policy")

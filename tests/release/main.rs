@@ -53,3 +53,4 @@ released_code!(release_da8f3764, "da8f3764");
 released_code!(release_e64c2242, "e64c2242", policy);
 released_code!(release_7075317b, "7075317b");
 released_code!(release_c0fca0aa, "c0fca0aa");
+released_code!(release_0dd7ace6, "0dd7ace6");

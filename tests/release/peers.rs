@@ -1,19 +1,28 @@
 //! The current build takes the place of a release node and receives the requests that its peers sent.
 
+use crate::compare::differences;
 use crate::fixtures::{Release, test_releases};
 use crate::sandbox::{Sandbox, Server};
-use anyhow::{Context, Result, ensure};
+use crate::transcript::Replay;
+use anyhow::{Context, Result, bail, ensure};
+use headwater_harness::http::Request;
+use headwater_harness::wait::WAIT_TIMEOUT;
 use headwater_harness::{Client, eventually};
+use headwater_metadata::NodeId;
 use headwater_metadata::codec::Encoding;
 use headwater_metadata::version::from_protocol;
+use http_body_util::BodyExt;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
+use tokio::time::timeout;
 
-test_releases!(all: leads_a_release_node);
+test_releases!(until_c0fca0aa: leads_a_release_node);
 test_releases!(until_7075317b: rejects_an_unsupported_rpc, follows_a_release_leader_to_the_same_state);
+test_releases!(r0dd7ace6: reports_the_same_classes_of_requests, pushes_the_same_frames);
 
 /// Bodies are in hex.
 #[derive(Deserialize)]
@@ -24,6 +33,19 @@ struct Exchange {
     request: String,
     status: u16,
     response: String,
+}
+
+/// A relayed read whose response has continued with further appends.
+#[derive(Deserialize)]
+struct PushedRead {
+    stream: String,
+    /// The appends before the response began. The last one is its result.
+    appended: Vec<String>,
+    /// The later appends. A close has then ended the response.
+    pushed: Vec<String>,
+    exchange: Exchange,
+    /// The response's `headwater-follow` header.
+    result: Value,
 }
 
 fn unhex(text: &str) -> Result<Vec<u8>> {
@@ -128,18 +150,60 @@ fn stable_part(path: &str, body: &[u8]) -> Result<String> {
             type Counters = ([u64; 4], Vec<u64>);
             Encoding::Postcard.decode::<Vec<(Duration, Counters)>>(body).map(|_| String::new())?
         }
+        "/forward/request-classes" => request_classes(body)?,
         _ => format!("{body:02x?}"),
     })
 }
 
+/// The classes in a report, in order, without their times and the ownership in their examples.
+fn request_classes(body: &[u8]) -> Result<String> {
+    type Operation = u32;
+    type Key = (Operation, (String, u16, Option<u64>), Option<(IpAddr, u8)>);
+    type RequestData = (String, String, Option<IpAddr>, BTreeMap<String, String>);
+    type Example = (Operation, Ownership, RequestData, Vec<String>);
+    type Decision = (Verdict, u64, u64, u64, Example, u64);
+    type Report = (Vec<(Key, Vec<Decision>)>, Option<Duration>, u64, u64);
+    #[derive(Deserialize)]
+    #[expect(dead_code, reason = "only decoded")]
+    enum Ownership {
+        Unregistered,
+        Unplaced,
+        Placed(u64),
+        Opened(u64),
+        Transferring(u64, u64),
+        Closed(u64),
+    }
+    #[derive(Debug, Deserialize)]
+    #[expect(dead_code, reason = "only printed")]
+    enum Verdict {
+        Reject(u16, String),
+        Serve,
+    }
+
+    let (classes, ..) = Encoding::Postcard.decode::<Report>(body)?;
+    let mut lines = Vec::new();
+    for (key, decisions) in classes {
+        for (verdict, count, _, _, (operation, _, data, headers), _) in decisions {
+            lines.push(format!("{key:?} {verdict:?} {count} {operation} {data:?} {headers:?}"));
+        }
+    }
+
+    lines.sort();
+    Ok(lines.join(", "))
+}
+
 impl Exchange {
-    async fn check(&self, client: &Client, server: &Server) -> Result<()> {
+    fn to_request<'c>(&self, client: &'c Client, server: &Server) -> Result<Request<'c>> {
         let [.., peer] = server.urls();
         let mut request = client.request(&self.method, peer + &self.path).body(unhex(&self.request)?);
         for (name, value) in &self.headers {
             request = request.header(name, value);
         }
-        let response = request.send().await?.expect(self.status)?;
+        Ok(request)
+    }
+
+    async fn check(&self, client: &Client, server: &Server) -> Result<()> {
+        let response = self.to_request(client, server)?.send().await?.expect(self.status)?;
         let recorded = stable_part(&self.path, &unhex(&self.response)?)?;
         let actual = stable_part(&self.path, &response.body)?;
         ensure!(actual == recorded, "the response was {recorded}, is now {actual}");
@@ -186,4 +250,63 @@ async fn follows_a_release_leader_to_the_same_state(release: Release) -> Result<
     let sandbox = Sandbox::restore(release, "peer-follower").await?;
     let server = sandbox.start(3, |config| config.evict_after = Duration::from_secs(5)).await?;
     replay(release, "peer-follower", &server).await
+}
+
+async fn reports_the_same_classes_of_requests(release: Release) -> Result<()> {
+    let sandbox = Sandbox::restore(release, "peer-owner").await?;
+    let server = sandbox.serve(1, |_| ()).await?;
+    Replay { sandbox: &sandbox, server: Some(&server), volatile: &["detail"] }
+        .run("peer-owner-requests")
+        .await?;
+    replay(release, "peer-owner", &server).await
+}
+
+/// An owner pushes only with a lease, which lapses if this process stalls for half a second.
+async fn pushes_the_same_frames(release: Release) -> Result<()> {
+    for _ in 0..3 {
+        if replay_pushes(release).await? {
+            return Ok(());
+        }
+    }
+    bail!("each response has ended before the last append")
+}
+
+/// Returns false if the response ends early.
+async fn replay_pushes(release: Release) -> Result<bool> {
+    let sandbox = Sandbox::restore(release, "peer-owner").await?;
+    let server = sandbox.serve(1, |_| ()).await?;
+    let metadata = &server.parts.metadata;
+    let session = metadata.view().session_of(NodeId(1)).context("no session")?;
+    eventually("a lease", || async { metadata.lease().holds(session).then_some(()).context("none") }).await?;
+
+    let recorded = release.jsonl::<PushedRead>("peer-owner-pushes")?.pop().context("no recorded read")?;
+    let url = server.url(&recorded.stream);
+    let writer = Client::new();
+    let append = |text: &str| writer.post(&url).content_type("text/plain").body(text.to_owned()).send();
+    for text in &recorded.appended {
+        append(text).await?.expect(204)?;
+    }
+
+    let peer = Client::http2();
+    let response = timeout(WAIT_TIMEOUT, recorded.exchange.to_request(&peer, &server)?.open()).await??;
+    assert_eq!(response.status(), recorded.exchange.status);
+    let result = response.headers().get("headwater-follow").context("no result")?;
+    let changes = differences(&recorded.result, &result.to_str()?.parse()?, &[]);
+    ensure!(changes.is_empty(), "{changes:?}");
+
+    let mut body = response.into_body();
+    let mut received = Vec::new();
+    for text in &recorded.pushed {
+        append(text).await?.expect(204)?;
+        // The next append could otherwise share its frame.
+        while !received.ends_with(text.as_bytes()) {
+            let Some(frame) = timeout(WAIT_TIMEOUT, body.frame()).await? else { return Ok(false) };
+            received.extend(frame?.into_data().unwrap_or_default());
+        }
+    }
+
+    writer.post(&url).header("stream-closed", "true").send().await?.expect(204)?;
+    received.extend(timeout(WAIT_TIMEOUT, body.collect()).await??.to_bytes());
+    assert_eq!(received, unhex(&recorded.exchange.response)?);
+    Ok(true)
 }

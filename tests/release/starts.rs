@@ -15,10 +15,13 @@ use std::fs;
 use std::process::Stdio;
 
 test_releases!(
-    c0fca0aa: reads_the_records_of_released_starts,
+    [c0fca0aa, r0dd7ace6]: reads_the_records_of_released_starts,
     records_a_start_as_the_release_did,
     refuses_an_archive_that_ends_before_the_watermark,
 );
+
+/// The thumbprint of the fixture's key, from RFC 8037, appendix A.3.
+const THUMBPRINT: &str = "kPrK_qmxVWaYVA9wwBF6Iuo3vVzz7TxHCTwXBygrS4k";
 
 /// The record of a start, as plain JSON.
 struct Record {
@@ -57,6 +60,7 @@ impl Record {
             "read-only admin token": hash_file("read-token")?,
             "cluster secret": hash_file("secret")?,
             "JWT issuer": hash(r#"["jwks.json","app","streams","headwater"]"#),
+            "JWT key": hash(THUMBPRINT),
             "--public-prefix": hash("/public/"),
             "--public-admin": hash(""),
         }))
@@ -100,7 +104,7 @@ async fn records_a_start_as_the_release_did(release: Release) -> Result<()> {
     command.args(["--listen=127.0.0.1:0", "--admin=127.0.0.1:0", "--peer=127.0.0.1:0"]);
     let _process = command.args(flags.split_whitespace()).stdin(Stdio::piped()).spawn()?;
 
-    let mut written = eventually("the record of a complete start", || async {
+    let written = eventually("the record of a complete start", || async {
         let last = Record::read_all(&sandbox)?.pop().context("no record")?;
         ensure!(last.nonce != recorded.nonce && last.fields["is_complete"] == true, "{}", last.fields);
         Ok(last)
@@ -116,12 +120,14 @@ async fn records_a_start_as_the_release_did(release: Release) -> Result<()> {
         recorded.fields["number"].as_u64().map(|number| number + 1)
     );
 
-    // The release looks up only the kinds that it knows.
-    let kinds = written.fields["credentials"].as_object_mut().context("no credentials")?;
-    kinds.remove("JWT key").context("the keys of the file are not recorded")?;
-    for record in [recorded, written] {
-        assert_eq!(record.fields["credentials"], record.expected_credentials(&sandbox)?);
+    assert_eq!(written.fields["credentials"], written.expected_credentials(&sandbox)?);
+
+    let mut expected = recorded.expected_credentials(&sandbox)?;
+    // That release neither records nor looks up keys.
+    if release.commit == "c0fca0aa" {
+        expected.as_object_mut().context("no credentials")?.remove("JWT key");
     }
+    assert_eq!(recorded.fields["credentials"], expected);
     Ok(())
 }
 

@@ -15,6 +15,7 @@ import flags
 import health
 import interfaces
 import operations
+import owner
 import peers
 import restored
 import rust_api
@@ -42,6 +43,7 @@ SCENARIOS: dict[str, Callable[[Workspace], None]] = {
     "set-aside": health.record,
     "peer-leader": peers.record_leader,
     "peer-follower": peers.record_follower,
+    "peer-owner": owner.record,
 }
 
 

@@ -14,18 +14,20 @@ from transcript import JSON, NDJSON, TEXT
 DIGESTS = b"\x81\xa2Ok\x81\xa7Digests"
 
 
+def describe(exchange: Exchange) -> Json:
+    request, response = exchange.request, exchange.response
+    return {
+        "method": request.headers[":method"],
+        "path": exchange.path,
+        "headers": {key: value for key, value in request.headers.items() if not key.startswith(":")},
+        "request": request.body.hex(),
+        "status": int(response.headers[":status"]),
+        "response": response.body.hex(),
+    }
+
+
 def save(workspace: Workspace, name: str, exchanges: Iterable[Exchange]) -> None:
-    distinct: dict[tuple[str, bytes, bytes], Json] = {}
-    for exchange in exchanges:
-        request, response = exchange.request, exchange.response
-        distinct[exchange.path, request.body, response.body] = {
-            "method": request.headers[":method"],
-            "path": exchange.path,
-            "headers": {key: value for key, value in request.headers.items() if not key.startswith(":")},
-            "request": request.body.hex(),
-            "status": int(response.headers[":status"]),
-            "response": response.body.hex(),
-        }
+    distinct = {(e.path, e.request.body, e.response.body): describe(e) for e in exchanges}
     workspace.write_jsonl(name, distinct.values())
 
 

@@ -11,8 +11,8 @@ from node import Json
 CRATES = ("client", "env", "metadata", "node", "policy", "policy_sdk", "raft", "store")
 # Its commands, records and rejections keep their paths, but may gain fields and variants.
 EXTENSIBLE_CRATE = "headwater_metadata"
-# Behind a feature that only this workspace's tests enable.
-TEST_HELPERS = "metadata::testing::"
+# Only debug builds and this workspace's tests have these.
+TEST_HELPERS = ("metadata::testing::", "env::faults::", "store::Store::with_file_wal")
 # Rustdoc reports where an item is defined, which is often a private module. The first matching prefix gives
 # the public module. Types of other crates are left to inference.
 PUBLIC_MODULES = {
@@ -216,6 +216,8 @@ class Crate:
     def members(self, path: str, members: list[int], generics: Json) -> Iterator[str]:
         for member in self.items(members):
             kind, inner = variant(member["inner"])
+            if f"{path}::{member['name']}" in TEST_HELPERS:
+                continue
             if kind == "function":
                 yield self.call(f"{path}::{member['name']}", inner, generics)
             elif kind == "assoc_const":

@@ -148,12 +148,7 @@ def upgrade(namespace: Namespace) -> None:
     with built_image(f"{trial.image}-previous", trial.options.previous_binary, previous) as image:
         namespace.load(image)
 
-    # That chart may not tell commands where their node is.
-    admin = "--admin https://localhost:4537 --ca-file /etc/headwater/tls/tls.crt"
-    admin += " --token-file /etc/headwater/secrets/admin-token"
-    changes = {command: f"{command} {admin}" for command in ("headwater doctor", "headwater token create")}
-    changes |= {"host/deploy/helm": "previous/host/deploy/helm", **image_values(image)}
-
+    changes = {"host/deploy/helm": "previous/host/deploy/helm", **image_values(image)}
     with producing(install_release(namespace, changes)):
         volumes = namespace.record_volumes()
         namespace.follow("image.tag=0.2.0", {"0.2.0": trial.image.rsplit(":", 1)[1]})
