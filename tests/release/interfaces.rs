@@ -20,7 +20,7 @@ test_releases!(
     released_component_makes_the_same_decisions,
     log_filter_and_json_keys,
 );
-test_releases!(until_c0fca0aa: the_binary_and_the_chart_have_a_new_version);
+test_releases!(all: the_binary_and_the_chart_have_a_new_version);
 test_releases!([da8f3764, e64c2242, r7075317b, c0fca0aa, r0dd7ace6]: added_commands_routes_and_metrics);
 test_releases!(since_3b67e78: diagnosis_tokens_backups_and_removal);
 test_releases!(since_d5eec1cb: wit_interfaces_are_unchanged);

@@ -2,7 +2,7 @@ apiVersion: v2
 name: headwater
 description: Durable, append-only streams over HTTP
 type: application
-version: 0.1.6
-appVersion: 0.1.6
+version: 0.1.7
+appVersion: 0.1.7
 # For the start ordinal and the pod-index label, which give each node its id.
 kubeVersion: ">=1.28.0-0"
