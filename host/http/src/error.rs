@@ -145,17 +145,7 @@ impl Problem {
 
     /// A request that hyper could not parse.
     pub fn unreadable(status: StatusCode) -> Response<Bytes> {
-        Problem::new(status, "head", rejection::why(status)).into_bytes()
-    }
-
-    /// The response to a request whose headers are unknown.
-    pub(crate) fn into_bytes(self) -> Response<Bytes> {
-        let mut response = self.into_response(&Method::GET).map(|body| match body {
-            Body::Full(bytes) => bytes,
-            _ => Bytes::new(),
-        });
-        response::add_browser_headers(response.headers_mut());
-        response
+        response::into_bytes(Problem::new(status, "head", rejection::why(status)).into_response(&Method::GET))
     }
 
     /// The stream does not exist.

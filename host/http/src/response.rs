@@ -61,6 +61,15 @@ pub async fn collect(response: Response<Body>) -> Response<Bytes> {
     Response::from_parts(head, body)
 }
 
+/// Completes the buffered response to a request whose headers are unknown.
+pub fn into_bytes(mut response: Response<Body>) -> Response<Bytes> {
+    add_browser_headers(response.headers_mut());
+    response.map(|body| match body {
+        Body::Full(bytes) => bytes,
+        _ => Bytes::new(),
+    })
+}
+
 /// The CORS preflight response. Any node sends it, for any path.
 pub fn preflight(requested: &HeaderMap) -> Response<Body> {
     let mut response = empty(StatusCode::NO_CONTENT);

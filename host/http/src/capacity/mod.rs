@@ -46,6 +46,8 @@ use tokio::sync::Semaphore;
 
 /// When memory is critical, a connection that has taken nothing for this long may be closed.
 const CRITICAL_WRITE_TIMEOUT: Duration = Duration::from_millis(250);
+/// What the kernel and TLS typically hold for a client that does not read.
+pub const BLOCKED_BYTES: usize = 64 << 10;
 
 headwater_env::counters! {
     /// Counters of what a node does to stay within its memory limit.
@@ -69,8 +71,10 @@ pub struct Capacity {
     /// The frames of SSE responses.
     events: Arc<Semaphore>,
     events_size: usize,
-    /// The connections whose clients are not reading.
+    /// The connections without SSE whose clients are not reading.
     pub blocked: Arc<SlowClients>,
+    /// Those with SSE. They are closed last, because the official client delivers a part of an event twice.
+    pub blocked_events: Arc<SlowClients>,
     pub counters: CapacityCounters,
 }
 
@@ -85,6 +89,7 @@ impl Capacity {
             events: Arc::new(Semaphore::new(events_size)),
             events_size,
             blocked: SlowClients::new(env),
+            blocked_events: SlowClients::new(env),
             counters: CapacityCounters::default(),
         }
     }
@@ -102,10 +107,18 @@ impl Shared {
         let mut reclaimed = capacity.uploads.reclaim();
         reclaimed += capacity.responses.as_ref().map_or(0, Share::reclaim);
 
-        let excess = used.saturating_sub(Pressure::Critical.threshold(limit));
-        if excess > 0 {
-            reclaimed += capacity.blocked.evict(CRITICAL_WRITE_TIMEOUT, |_| excess as usize);
-        }
+        let closed = close_blocked(&capacity.blocked, used, Pressure::Critical.threshold(limit));
+        let left = used.saturating_sub(closed * BLOCKED_BYTES as u64);
+        let last_resort = limit / 16 * 15;
+        reclaimed += closed + close_blocked(&capacity.blocked_events, left, last_resort);
         add(&capacity.counters.reclaimed, reclaimed);
     }
+}
+
+/// Closes enough connections for the `used` bytes to fall to `threshold`. Returns how many.
+fn close_blocked(connections: &SlowClients, used: u64, threshold: u64) -> u64 {
+    if used <= threshold {
+        return 0;
+    }
+    connections.evict(CRITICAL_WRITE_TIMEOUT, |_| (used - threshold) as usize)
 }

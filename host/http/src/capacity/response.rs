@@ -20,7 +20,7 @@ use http_body::{Frame, SizeHint};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -128,11 +128,12 @@ impl Abort {
         Abort { connection: connection.clone(), task: executor::abort_handle() }
     }
 
-    fn abort(self) {
+    /// Has no effect on the connection once the response has freed its `memory`.
+    fn abort(self, memory: Weak<ResponseMemory>) {
         match self.task {
             // The other streams may belong to other clients of a proxy. But only a connection that writes can reset one.
             Some(task) if !self.connection.socket.is_blocked_for(SLOW_AFTER) => task.abort(),
-            _ => self.connection.socket.abort(),
+            _ => self.connection.socket.abort(memory),
         }
     }
 }
@@ -156,9 +157,10 @@ impl ResponseMemory {
     }
 
     /// From now on, the response is aborted if its client is slow and the `share` is short.
-    pub fn watch(&self, share: &Share, abort: Abort) {
+    pub fn watch(self: &Arc<Self>, share: &Share, abort: Abort) {
         let bytes = self.reservation.lock().num_permits();
-        *self.watch.lock() = Some(share.watch(bytes, move || abort.abort()));
+        let memory = Arc::downgrade(self);
+        *self.watch.lock() = Some(share.watch(bytes, move || abort.abort(memory)));
     }
 }
 

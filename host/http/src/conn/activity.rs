@@ -7,6 +7,7 @@ use headwater_env::Clock;
 use http::Response;
 use http_body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -30,6 +31,8 @@ struct State {
     used: bool,
     /// All output was flushed.
     sent: bool,
+    /// A response waits for the next flush.
+    holds_response: bool,
 }
 
 impl State {
@@ -78,9 +81,11 @@ impl Activity {
         state.in_flight == 0 && state.sent
     }
 
-    /// Records that all output so far is written.
-    pub fn flushed(&self) {
-        self.state.lock().sent = true;
+    /// Records that all output so far is written. Returns whether a response has waited for that, and must be woken.
+    pub fn flushed(&self) -> bool {
+        let mut state = self.state.lock();
+        state.sent = true;
+        std::mem::take(&mut state.holds_response)
     }
 
     /// Records whether a write has made progress.
@@ -108,6 +113,14 @@ impl InFlight {
         state.in_flight += 1;
         state.used = true;
         InFlight { activity: activity.clone() }
+    }
+
+    /// Holds back an HTTP/1 response until earlier output is written, so that its head begins the socket's next write.
+    pub async fn after_flush<B>(&self, response: Response<B>) -> Response<B> {
+        let state = &self.activity.state;
+        state.lock().holds_response = true;
+        poll_fn(|_| if state.lock().holds_response { Poll::Pending } else { Poll::Ready(()) }).await;
+        response
     }
 }
 

@@ -5,12 +5,12 @@
 
 use crate::body::BoxError;
 use crate::conn::activity::{Activity, InFlight, track};
-use crate::conn::executor;
 use crate::conn::socket::Socket;
+use crate::conn::{chunked, executor};
 use bytes::Bytes;
 use headwater_env::wake::Relay;
 use headwater_env::{Connection, Env};
-use http::{Request, Response, StatusCode};
+use http::{Request, Response, StatusCode, Version};
 use http_body::Body;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -116,9 +116,16 @@ where
 
     let service = service_fn(|request: Request<Incoming>| {
         let in_flight = InFlight::new(&activity);
+        let has_chunks = request.version() == Version::HTTP_11;
         // Boxed: hyper keeps the room for this future as long as the connection lives.
         let response = Box::pin((handlers.requests)(request));
-        async move { Ok::<_, Infallible>(track(response.await, in_flight)) }
+        async move {
+            let mut response = response.await;
+            if has_chunks && chunked::must_hide_close(&response) {
+                response = Box::pin(in_flight.after_flush(response)).await;
+            }
+            Ok::<_, Infallible>(track(response, in_flight))
+        }
     });
 
     let mut serving = pin!({

@@ -32,6 +32,11 @@ impl Guarded {
         self.framing.longest_head
     }
 
+    /// Whether the input so far ends inside an HTTP/1 head.
+    pub fn is_inside_head(&self) -> bool {
+        self.framing.head_start.is_some()
+    }
+
     /// Whether the connection has turned out to be HTTP/2.
     pub fn is_http2(&self) -> bool {
         self.framing.is_http2

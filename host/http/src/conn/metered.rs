@@ -3,20 +3,22 @@
 //! It also knows whether the client is reading, and can abort the connection if it is not.
 
 use super::framing::Guarded;
+use super::head_prefix::HeadPrefix;
 use super::header_block::HeaderBlocks;
 use super::rejection;
 use crate::capacity::memory::Pressure;
 use crate::capacity::overload::ClientConnection;
-use crate::capacity::{ALLOWANCE, Charge, Use, Watch};
+use crate::capacity::{ALLOWANCE, BLOCKED_BYTES, Charge, Use, Watch};
+use crate::handlers::live;
 use crate::shared::Shared;
 use futures_util::task::AtomicWaker;
-use headwater_env::{Clock, Env};
+use headwater_env::{Clock, Env, count};
+use http::Method;
 use parking_lot::Mutex;
 use std::io;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -27,8 +29,6 @@ const HTTP1_BYTES: usize = 24 << 10;
 const HTTP2_BYTES: usize = 48 << 10;
 /// What a decoded header block can take, however short it is on the wire.
 const HEADER_BLOCK_BYTES: usize = 512 << 10;
-/// What the kernel and TLS typically hold for a client that does not read.
-const BLOCKED_BYTES: usize = 64 << 10;
 /// HTTP/2 input after which other tasks get a turn. It can hold thousands of requests.
 const INPUT_PER_TURN: usize = 32 << 10;
 
@@ -37,7 +37,8 @@ pub struct SocketState {
     clock: Arc<dyn Clock>,
     /// Since when a write has been pending, monotonic.
     blocked_since: Mutex<Option<Duration>>,
-    is_aborted: AtomicBool,
+    /// The connection is aborted as long as one of these exists.
+    abort_causes: Mutex<Vec<Weak<dyn Send + Sync>>>,
     writer: AtomicWaker,
 }
 
@@ -46,7 +47,7 @@ impl SocketState {
         SocketState {
             clock: env.clock.clone(),
             blocked_since: Mutex::new(None),
-            is_aborted: AtomicBool::new(false),
+            abort_causes: Mutex::default(),
             writer: AtomicWaker::new(),
         }
     }
@@ -55,10 +56,16 @@ impl SocketState {
         self.blocked_since.lock().is_some_and(|since| since + time <= self.clock.monotonic())
     }
 
-    /// Fails the pending write, or else the next one that has to wait.
-    pub fn abort(&self) {
-        self.is_aborted.store(true, SeqCst);
+    /// Fails any write that has to wait while `cause` exists. Later responses are not affected.
+    pub fn abort(&self, cause: Weak<dyn Send + Sync>) {
+        self.abort_causes.lock().push(cause);
         self.writer.wake();
+    }
+
+    fn is_aborted(&self) -> bool {
+        let mut causes = self.abort_causes.lock();
+        causes.retain(|cause| cause.strong_count() > 0);
+        !causes.is_empty()
     }
 }
 
@@ -74,9 +81,25 @@ pub struct Metered {
     received: usize,
     http2: Option<Http2>,
     /// Set while a write is pending.
-    blocked: Option<Watch>,
-    /// Whether hyper has given up the connection, whose further input is only discarded.
-    is_refused: bool,
+    blocked: Option<Blocked>,
+    /// Set while an HTTP/1 head is incomplete.
+    prefix: Option<Box<HeadPrefix>>,
+    admission: Admission,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Admission {
+    Admitted,
+    /// There is no memory for the request, whose head is read only to choose the response.
+    Refusing,
+    /// hyper has given up the connection, whose further input is only discarded.
+    Refused,
+}
+
+/// A write that is pending.
+struct Blocked {
+    _watch: Watch,
+    _abort_cause: Arc<()>,
 }
 
 struct Http2 {
@@ -99,7 +122,8 @@ impl Metered {
             received: 0,
             http2: None,
             blocked: None,
-            is_refused: false,
+            prefix: None,
+            admission: Admission::Admitted,
         }
     }
 
@@ -160,16 +184,38 @@ impl Metered {
         ledger.is_affordable(Use::LargeHead)
     }
 
-    /// Returns the error that closes the connection. An HTTP/1 client that is waiting for a response gets a 503 first.
+    /// Returns whether hyper may see new input.
+    #[inline]
+    fn admit(&mut self, input: &[u8]) -> bool {
+        if self.admission == Admission::Admitted && !self.charge(input) {
+            self.admission = Admission::Refusing;
+        }
+
+        let is_refusing = self.admission == Admission::Refusing;
+        if is_refusing || self.inner.is_inside_head() {
+            self.prefix.get_or_insert_default().push(input);
+        } else {
+            self.prefix = None;
+        }
+        !is_refusing
+    }
+
+    /// Returns the error that closes the connection. An HTTP/1 client that is waiting for a response gets one first.
     #[cold]
     fn refuse(&mut self, context: &mut Context<'_>) -> io::Error {
-        self.is_refused = true;
+        self.admission = Admission::Refused;
         self.head = None;
 
+        let is_event_source = self.prefix.take().is_some_and(|prefix| prefix.is_event_source());
         let problem = self.shared.refuse_request();
-        if self.http2.is_none() && self.blocked.is_none() {
-            let response = rejection::before_head(problem);
-            let _ = Pin::new(&mut self.inner).poll_write(context, &response);
+        if !self.inner.is_http2() && self.blocked.is_none() {
+            let response = if is_event_source {
+                count(&self.shared.counters.put_off);
+                live::reconnect(self.shared.retry())
+            } else {
+                problem.into_response(&Method::GET)
+            };
+            let _ = Pin::new(&mut self.inner).poll_write(context, &rejection::before_head(response));
         }
         io::Error::new(io::ErrorKind::OutOfMemory, "no memory for the request's headers")
     }
@@ -191,16 +237,22 @@ impl Metered {
     fn block(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         let socket = &self.client.socket;
         socket.writer.register(context.waker());
-        if socket.is_aborted.load(SeqCst) {
+        if socket.is_aborted() {
             let cause = "the client is not reading, and the node is low on memory";
             return Poll::Ready(io::Error::new(io::ErrorKind::ConnectionAborted, cause));
         }
 
         if self.blocked.is_none() {
             *socket.blocked_since.lock() = Some(socket.clock.monotonic());
+
+            let capacity = &self.shared.capacity;
             let client = self.client.clone();
-            self.blocked =
-                Some(self.shared.capacity.blocked.watch(BLOCKED_BYTES, move || client.socket.abort()));
+            let has_events = client.has_events.load(Relaxed);
+            let connections = if has_events { &capacity.blocked_events } else { &capacity.blocked };
+            let _abort_cause = Arc::new(());
+            let cause = Arc::downgrade(&_abort_cause);
+            let _watch = connections.watch(BLOCKED_BYTES, move || client.socket.abort(cause));
+            self.blocked = Some(Blocked { _watch, _abort_cause });
         }
         Poll::Pending
     }
@@ -226,19 +278,24 @@ impl AsyncRead for Metered {
         }
 
         let before = buffer.filled().len();
-        if Pin::new(&mut self.inner).poll_read(context, buffer)?.is_pending() {
-            if let Some(http2) = &mut self.http2 {
-                http2.input_in_turn = 0;
+        loop {
+            if Pin::new(&mut self.inner).poll_read(context, buffer)?.is_pending() {
+                if let Some(http2) = &mut self.http2 {
+                    http2.input_in_turn = 0;
+                }
+                return Poll::Pending;
             }
-            return Poll::Pending;
-        }
 
-        let input = &buffer.filled()[before..];
-        if input.is_empty() || self.is_refused || self.charge(input) {
-            return Poll::Ready(Ok(()));
+            let input = &buffer.filled()[before..];
+            if input.is_empty() || self.admission == Admission::Refused || self.admit(input) {
+                return Poll::Ready(Ok(()));
+            }
+
+            buffer.set_filled(before);
+            if !self.inner.is_inside_head() || self.prefix.as_deref().is_some_and(HeadPrefix::is_full) {
+                return Poll::Ready(Err(self.refuse(context)));
+            }
         }
-        buffer.set_filled(before);
-        Poll::Ready(Err(self.refuse(context)))
     }
 }
 

@@ -3,9 +3,11 @@
 //! Start at `listener`, which accepts a connection and passes it to `connection`.
 
 mod activity;
+mod chunked;
 pub mod connection;
 pub mod executor;
 pub mod framing;
+mod head_prefix;
 mod header_block;
 pub mod listener;
 pub mod metered;

@@ -4,7 +4,8 @@
 //! headers. `socket.rs` recognises these responses because no request is in flight. HTTP/2 errors stay
 //! bare.
 
-use crate::error::Problem;
+use crate::body::Body;
+use crate::response;
 use bytes::Bytes;
 use http::{Response, StatusCode};
 
@@ -34,9 +35,9 @@ pub fn in_words(bare: &[u8], refuse: fn(StatusCode) -> Response<Bytes>) -> Optio
     Some(finish(whole, &response))
 }
 
-/// The response to a request whose head is not read to its end. The connection must be closed after it.
-pub(super) fn before_head(problem: Problem) -> Bytes {
-    let response = problem.into_bytes();
+/// Encodes the response to a request that hyper does not get. The connection must be closed after it.
+pub(super) fn before_head(response: Response<Body>) -> Bytes {
+    let response = response::into_bytes(response);
     let length = response.body().len();
     let start =
         format!("HTTP/1.1 {}\r\ncontent-length: {length}\r\nconnection: close\r\n", response.status());

@@ -1,8 +1,8 @@
-//! The socket as hyper sees it: reports write progress, replaces hyper's bare errors, and closes without a reset.
+//! The socket as hyper sees it: reports write progress, corrects hyper's response heads, and closes without a reset.
 
 use super::activity::Activity;
 use super::connection::{Ended, ended, part};
-use super::rejection;
+use super::{chunked, rejection};
 use bytes::{Buf, Bytes};
 use headwater_env::{Connection, Env};
 use http::{Response, StatusCode};
@@ -28,8 +28,10 @@ pub struct Socket<H: Send + 'static> {
     /// The socket reached EOF or failed.
     over: bool,
     refusals: fn(StatusCode) -> Response<Bytes>,
-    /// Unsent bytes that replace hyper's own error response.
-    rejection: Bytes,
+    /// Unsent bytes that replace output of hyper.
+    replacement: Bytes,
+    /// The next write begins with the head of a response that must not announce a close.
+    hides_close: bool,
     activity: Arc<Activity>,
     env: Env,
 }
@@ -47,7 +49,8 @@ impl<H: Send + Unpin + 'static> Socket<H> {
             unread: Bytes::new(),
             over: false,
             refusals,
-            rejection: Bytes::new(),
+            replacement: Bytes::new(),
+            hides_close: false,
             activity,
             env: env.clone(),
         }
@@ -84,6 +87,26 @@ impl<H: Send + Unpin + 'static> Socket<H> {
         self.over |= matches!(polled, Poll::Ready(Err(_)));
         polled
     }
+
+    /// Replaces the head at the start of `output` if it announces a close. Returns its length if so.
+    #[cold]
+    fn hide_close(&mut self, output: &[u8]) -> Option<usize> {
+        self.hides_close = false;
+        let (length, head) = chunked::hide_close(output)?;
+        self.replacement = head;
+        Some(length)
+    }
+
+    #[inline]
+    fn poll_replacement(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while self.replacement.has_remaining() {
+            let replacement = self.replacement.clone();
+            let polled = self.io().poll_write(context, &replacement);
+            let written = ready!(self.wrote(polled))?;
+            self.replacement.advance(written);
+        }
+        Poll::Ready(Ok(()))
+    }
 }
 
 impl<H: Send + Unpin + 'static> AsyncRead for Socket<H> {
@@ -118,10 +141,16 @@ impl<H: Send + Unpin + 'static> AsyncWrite for Socket<H> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        ready!(self.poll_replacement(context))?;
+        if self.hides_close
+            && let Some(length) = self.hide_close(bytes)
+        {
+            return Poll::Ready(Ok(length));
+        }
         if self.activity.is_drained()
             && let Some(rejection) = rejection::in_words(bytes, self.refusals)
         {
-            self.rejection = rejection;
+            self.replacement = rejection;
             return Poll::Ready(Ok(bytes.len()));
         }
 
@@ -131,14 +160,12 @@ impl<H: Send + Unpin + 'static> AsyncWrite for Socket<H> {
 
     /// hyper flushes when it has written everything.
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while self.rejection.has_remaining() {
-            let rejection = self.rejection.clone();
-            let polled = self.io().poll_write(context, &rejection);
-            let written = ready!(self.wrote(polled))?;
-            self.rejection.advance(written);
+        ready!(self.poll_replacement(context))?;
+        if self.activity.flushed() {
+            self.hides_close = true;
+            // Over HTTP/1, the response runs on this task.
+            context.waker().wake_by_ref();
         }
-
-        self.activity.flushed();
         self.io().poll_flush(context)
     }
 
@@ -157,6 +184,13 @@ impl<H: Send + Unpin + 'static> AsyncWrite for Socket<H> {
     ) -> Poll<io::Result<usize>> {
         if let [one] = slices {
             return self.poll_write(context, one);
+        }
+
+        ready!(self.poll_replacement(context))?;
+        if self.hides_close
+            && let Some(length) = slices.first().and_then(|head| self.hide_close(head))
+        {
+            return Poll::Ready(Ok(length));
         }
 
         let polled = if slices.iter().map(|slice| slice.len()).sum::<usize>() <= MAX_JOINED_WRITE {

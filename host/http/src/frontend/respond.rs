@@ -11,7 +11,7 @@ use crate::handlers::{batch, live};
 use crate::observation::Observation;
 use crate::process::probe::Probe;
 use crate::request::present::Present;
-use crate::request::{Sender, is_event_source, loggable_target, user_agent};
+use crate::request::{Sender, is_event_source, loggable_target, user_agent, wants_events};
 use crate::upload::Source;
 use crate::{access, cors, response};
 use futures_util::future::Either;
@@ -171,14 +171,18 @@ impl Frontend {
         let is_read = head.method == Method::GET && !response.status().is_client_error();
         let is_crowding = is_read && self.close_if_crowding();
         // An SSE client may have vanished, so do not keep its connection.
-        let is_sse = is_read && response.headers().get(header::CONTENT_TYPE) == Some(&response::EVENT_STREAM);
+        let is_sse = is_read
+            && response.headers().get(header::CONTENT_TYPE) == Some(&response::EVENT_STREAM)
+            && wants_events(head);
         let is_displaced = exchange.reader.as_ref().is_some_and(|reader| reader.is_displaced());
         if (is_sse || is_displaced || is_crowding) && head.version < Version::HTTP_2 {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        // A long-poll frees its place now, because the next one may follow the last byte at once.
         if !is_sse {
+            // A long-poll frees its place now, because the next one may follow the last byte at once.
             exchange.reader = None;
+        } else if let Some(connection) = &self.connection {
+            connection.has_events.store(true, Relaxed);
         }
 
         let credential = exchange.credential.take_if(|_| head.method == Method::GET);

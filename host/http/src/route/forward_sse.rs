@@ -4,14 +4,13 @@
 //! A `data` event and the following `control` event form one unit. A very large event is sent in parts to
 //! bound memory. If it is cut short, the response is aborted.
 //!
-//! The owner keeps sending while the client is slow. If there is no memory for that, the response ends, and the client
-//! reconnects from its last offset.
+//! The owner keeps sending while the client is slow. If there is no memory for that, the response ends after the events
+//! that it has begun, and the client reconnects from its last offset.
 
 use crate::body::{Body, BoxError};
 use crate::capacity::admission::AdmittedReader;
-use crate::capacity::{EventQueue, Origin, Parked, SMALL_PIECE};
+use crate::capacity::{Charge, EventQueue, Origin, Parked, SMALL_PIECE, Use};
 use crate::counters::Gauge;
-use crate::fanout::MAX_PIECE;
 use crate::shared::Shared;
 use bytes::{Bytes, BytesMut};
 use headwater_env::{BoxFuture, count};
@@ -23,8 +22,9 @@ use std::sync::Arc;
 /// The events of another node.
 pub fn events(body: ForwardBody, shared: Arc<Shared>, reader: Option<&AdmittedReader>) -> Body {
     let forwarder = Forwarder {
-        input: Some(Input { body, pieces: Pieces::default(), unsent: Bytes::new() }),
+        input: Some(Input { body, pieces: Pieces::default() }),
         parked: None,
+        unsent: Bytes::new(),
         is_inside_event: false,
         queue: EventQueue::new(shared.clone()),
         interrupted: Box::pin(shared.interruption(reader)),
@@ -45,7 +45,9 @@ struct Forwarder {
     input: Option<Input>,
     /// The same between two frames, unless there was no memory for it.
     parked: Option<Parked<Input>>,
-    /// Whether the client has a part of an event.
+    /// The rest of events that go out in small frames. It is not parked, because an eviction would cut an event.
+    unsent: Bytes,
+    /// Whether the client has only a part of a very large event, even with `unsent`.
     is_inside_event: bool,
     queue: EventQueue,
     interrupted: BoxFuture<'static, &'static str>,
@@ -57,34 +59,64 @@ struct Forwarder {
 struct Input {
     body: ForwardBody,
     pieces: Pieces,
-    /// Ready to be sent.
-    unsent: Bytes,
+}
+
+/// Events for which their share has no room.
+struct Charged {
+    events: Bytes,
+    _charge: Charge,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.events
+    }
 }
 
 impl Forwarder {
     async fn next(&mut self) -> Result<Option<Bytes>, BoxError> {
         self.queue.ready().await;
-        let Some(mut input) = self.input.take().or_else(|| self.parked.take()?.take()) else {
-            if self.is_inside_event {
-                return Err("no memory for the rest of a forwarded event".into());
-            }
-            count(&self.shared.counters.sent_away);
-            return Ok(None);
-        };
-        if input.unsent.is_empty() {
-            let Some(events) = self.receive(&mut input).await? else { return Ok(None) };
-            input.unsent = events;
+        if !self.unsent.is_empty() {
+            return Ok(Some(self.small_frame()));
+        }
+        if self.queue.must_end() && !self.is_inside_event {
+            return self.end_early();
         }
 
-        // Copied, because a slice would keep the whole buffer alive.
-        let copy = |most: usize| Bytes::copy_from_slice(&input.unsent[..input.unsent.len().min(most)]);
-        let frame = self.queue.reserve(copy(MAX_PIECE)).unwrap_or_else(|| copy(SMALL_PIECE));
-        input.unsent = input.unsent.slice(frame.len()..);
-        self.is_inside_event = input.pieces.parted || !input.unsent.is_empty();
+        let Some(mut input) = self.input.take().or_else(|| self.parked.take()?.take()) else {
+            return self.end_early();
+        };
+        let Some(events) = self.receive(&mut input).await? else { return Ok(None) };
 
-        let bytes = Origin::Peer.memory_for(u64::MAX) + input.unsent.len() + input.pieces.held.len();
+        // Copied, because a slice would keep the whole buffer alive.
+        let events = Bytes::copy_from_slice(&events);
+        let frame = if let Some(frame) = self.queue.reserve(events.clone()) {
+            self.queue.push(frame)
+        } else if let Some(_charge) = self.shared.capacity.ledger.try_charge(Use::Connection, events.len()) {
+            self.unsent = Bytes::from_owner(Charged { events, _charge });
+            self.small_frame()
+        } else {
+            return self.end_early();
+        };
+        self.is_inside_event = input.pieces.parted;
+
+        let bytes = Origin::Peer.memory_for(u64::MAX) + input.pieces.held.len();
         self.parked = Parked::new(input, self.shared.capacity.responses.as_ref(), bytes);
-        Ok(Some(self.queue.push(frame)))
+        Ok(Some(frame))
+    }
+
+    fn small_frame(&mut self) -> Bytes {
+        let frame = self.unsent.split_to(self.unsent.len().min(SMALL_PIECE));
+        self.queue.push(frame)
+    }
+
+    /// Ends the response for lack of memory.
+    fn end_early(&self) -> Result<Option<Bytes>, BoxError> {
+        if self.is_inside_event {
+            return Err("no memory for the rest of a forwarded event".into());
+        }
+        count(&self.shared.counters.sent_away);
+        Ok(None)
     }
 
     /// Waits for bytes that are ready to be sent. Returns `None` if the response ends.

@@ -1,5 +1,6 @@
 //! One client cannot keep others out, and pays for the work that it causes.
 
+use super::slow_readers::{connect_http2, get};
 use crate::harness::{BINARY, CLIENT_PORT, Cluster, Socket, Wal, admin_url, machine, sleep_ms, url};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result, ensure};
@@ -7,6 +8,7 @@ use futures_util::future::try_join_all;
 use headwater_harness::Client;
 use headwater_harness::raw::request;
 use headwater_node::config::Routing;
+use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::time::Duration;
@@ -28,7 +30,7 @@ struct Tenant {
 
 /// Starts two nodes that require tokens and admit six live readers each. `/s` is an open text stream.
 async fn start_with_tokens(cluster: &mut Cluster, max_connections: Option<usize>) -> Result<()> {
-    cluster.flags = vec!["--auth", "required"];
+    cluster.flags.extend(["--auth", "required"]);
     cluster.configure(move |config| {
         config.admin_token_file = Some("/etc/admin".into());
         (config.slots, config.routing) = (u32::from(config.node.0 == OWNER), Routing::Forward);
@@ -271,6 +273,44 @@ fn a_compressed_read_is_paced_by_its_original_size() {
             ensure!(read.send().await?.expect(200)?.body.len() < MIB / 100);
             assert_eq!(started.elapsed().as_secs(), 3, "node {node}");
         }
+        Ok(())
+    });
+}
+
+#[test]
+fn the_eviction_of_a_paced_response_does_not_cut_the_next_one() {
+    scenario(async |cluster| {
+        cluster.flags = vec!["--memory-limit", "128MiB"];
+        start_with_tokens(cluster, None).await?;
+        let tenant = Tenant::new(cluster, "/", None).await?;
+        tenant.fill("/short", "x".repeat(60_000)).await?;
+        tenant.fill("/long", "x".repeat(MIB)).await?;
+        let messages = json!(["x".repeat(61_000)]).to_string();
+        tenant.client.put(url(OWNER, "/json")).content_type("application/json").create().await?;
+        let append = tenant.client.post(url(OWNER, "/json")).content_type("application/json");
+        append.body(messages.clone()).send().await?.expect(204)?;
+
+        // Its last byte waits 5 s for the rate, and never for the client. It is the largest, and so evicted first.
+        let mut socket =
+            Tenant::new(cluster, "/", Some(10_000)).await?.connect(cluster, OWNER, "/json").await?;
+        let head = socket.head().await?;
+
+        let mut sender = connect_http2(cluster, OWNER).await?;
+        let mut stalled = Vec::new();
+        for _ in 0..170 {
+            let mut read = get(OWNER, "/short")?;
+            read.headers_mut().insert("authorization", tenant.authorization.parse()?);
+            stalled.push(sender.send_request(read).await?);
+        }
+        let early = tokio::time::timeout(Duration::from_millis(3_500), socket.body(&head)).await;
+        ensure!(early.is_err(), "the response was not paced");
+        ensure!(stalled.remove(0).into_body().collect().await.is_err(), "no response was evicted");
+        drop(stalled);
+        ensure!(socket.body(&head).await? == messages.as_bytes());
+
+        socket.send(request("GET", "/long", &[("authorization", &tenant.authorization)], b"")).await?;
+        let head = socket.head().await?;
+        ensure!(socket.body(&head).await.context("the next response")?.len() == MIB);
         Ok(())
     });
 }

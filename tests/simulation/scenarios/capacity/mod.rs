@@ -1,5 +1,6 @@
 //! Nodes at their limits, and clients that take more than their share.
 
+mod cuts;
 mod fairness;
 pub mod memory;
 mod overload;

@@ -21,10 +21,10 @@ use std::time::Duration;
 const MIB: usize = 1 << 20;
 const JSON: &str = "application/json";
 const TEXT: &str = "text/plain";
-const OWNER: u64 = 1;
-const RELAY: u64 = 2;
+pub(super) const OWNER: u64 = 1;
+pub(super) const RELAY: u64 = 2;
 
-async fn start(cluster: &mut Cluster) -> Result<()> {
+pub(super) async fn start(cluster: &mut Cluster) -> Result<()> {
     cluster.flags = vec!["--memory-limit", "128MiB"];
     let configure = |config: &mut ServeConfig| {
         config.routing = Routing::Forward;
@@ -35,7 +35,7 @@ async fn start(cluster: &mut Cluster) -> Result<()> {
 }
 
 /// Starts the cluster with 4 MiB in `/large`.
-async fn start_with_data(cluster: &mut Cluster) -> Result<Vec<u8>> {
+pub(super) async fn start_with_data(cluster: &mut Cluster) -> Result<Vec<u8>> {
     start(cluster).await?;
     cluster.open_stream_on(OWNER, "/large").await?;
     cluster.client().append(url(OWNER, "/large"), vec![7; 4 * MIB]).await?;
@@ -43,7 +43,7 @@ async fn start_with_data(cluster: &mut Cluster) -> Result<Vec<u8>> {
 }
 
 /// A connection on which 1,000 bytes of each response get through until it is read.
-async fn connect_http2(cluster: &Cluster, node: u64) -> Result<SendRequest<Empty<Bytes>>> {
+pub(super) async fn connect_http2(cluster: &Cluster, node: u64) -> Result<SendRequest<Empty<Bytes>>> {
     let socket = cluster.world.env("client").net.connect(&format!("n{node}:{CLIENT_PORT}")).await?;
     let mut builder = http2::Builder::new(TokioExecutor::new());
     let (sender, driver) = builder.initial_stream_window_size(1_000).handshake(TokioIo::new(socket)).await?;
@@ -51,12 +51,12 @@ async fn connect_http2(cluster: &Cluster, node: u64) -> Result<SendRequest<Empty
     Ok(sender)
 }
 
-fn get(node: u64, target: &str) -> Result<http::Request<Empty<Bytes>>> {
+pub(super) fn get(node: u64, target: &str) -> Result<http::Request<Empty<Bytes>>> {
     Ok(http::Request::get(url(node, target)).body(Empty::new())?)
 }
 
 /// Sends a GET, and reads only the head of its response.
-async fn stall(cluster: &Cluster, node: u64, target: &str) -> Result<Socket> {
+pub(super) async fn stall(cluster: &Cluster, node: u64, target: &str) -> Result<Socket> {
     let mut socket = cluster.socket(node, CLIENT_PORT).await?;
     socket.send(request("GET", target, &[], b"")).await?;
     ensure!(socket.head().await?.status == 200);
@@ -236,14 +236,14 @@ fn blocked_connections_are_closed_if_their_sockets_fill_the_container() {
         sleep_ms(5_000).await;
         ensure!(cluster.parts(OWNER).frontend.counters().live_readers == 2);
 
-        let statistics = format!("anon {}\nsock {}\n", 80 * MIB, 40 * MIB);
-        cluster
-            .parts(OWNER)
-            .env
-            .disk
-            .write_atomic(Path::new("/sys/fs/cgroup/memory.stat"), statistics.as_bytes())?;
-        sleep_ms(1_000).await;
-        ensure!(cluster.parts(OWNER).frontend.counters().live_readers == 1);
+        // An SSE response is cut only above 15/16 of the limit.
+        for (sockets, readers) in [(40, 2), (41, 1)] {
+            let statistics = format!("anon {}\nsock {}\n", 80 * MIB, sockets * MIB);
+            let disk = &cluster.parts(OWNER).env.disk;
+            disk.write_atomic(Path::new("/sys/fs/cgroup/memory.stat"), statistics.as_bytes())?;
+            sleep_ms(1_000).await;
+            ensure!(cluster.parts(OWNER).frontend.counters().live_readers == readers, "at {sockets} MiB");
+        }
         Ok(())
     });
 }

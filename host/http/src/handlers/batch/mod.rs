@@ -204,13 +204,15 @@ impl Batch {
 
         let mut lines = Vec::new();
         let mut total = 0;
+        // HTTP/1.0 has no chunks, so without a length a part of the results would look complete.
+        let is_streamed = self.version >= Version::HTTP_11;
         // The channel has room for every result. Sending fails only if the client is gone.
         while !running.is_empty() {
             // Results leave when no entry can make progress, so those that finish together travel together.
             tokio::select! {
                 biased;
                 Some((index, response)) = running.next() => appends::put_result(&mut lines, index, &response),
-                () = tokio::task::yield_now(), if !lines.is_empty() => {
+                () = tokio::task::yield_now(), if is_streamed && !lines.is_empty() => {
                     total += lines.capacity();
                     let _ = output.try_send(Results { lines: std::mem::take(&mut lines).into(), are_last: false });
                 }

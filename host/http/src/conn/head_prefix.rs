@@ -1,0 +1,54 @@
+//! Recognizes an `EventSource` in an HTTP/1 head that hyper may never get, because a 503 would close it for good. Pure.
+
+use crate::capacity::ALLOWANCE;
+use crate::request::{is_event_source, wants_events};
+use http::{Request, header, request};
+
+/// The first [`ALLOWANCE`] bytes of a head.
+#[derive(Default)]
+pub struct HeadPrefix {
+    bytes: Vec<u8>,
+    /// Replaces the bytes once they are all there. It says whether the request is an SSE read.
+    wants_events: Option<bool>,
+}
+
+impl HeadPrefix {
+    #[cold]
+    pub fn push(&mut self, input: &[u8]) {
+        if self.is_full() {
+            return;
+        }
+
+        let room = ALLOWANCE - self.bytes.len();
+        self.bytes.extend_from_slice(&input[..input.len().min(room)]);
+        if self.bytes.len() == ALLOWANCE {
+            let bytes = std::mem::take(&mut self.bytes);
+            self.wants_events = Some(parse(&bytes).is_some_and(|head| wants_events(&head)));
+        }
+    }
+
+    /// Whether further input makes no difference.
+    pub fn is_full(&self) -> bool {
+        self.wants_events.is_some()
+    }
+
+    /// Any SSE read with a longer head counts, because its `Accept` may come later.
+    pub fn is_event_source(&self) -> bool {
+        self.wants_events.unwrap_or_else(|| parse(&self.bytes).is_some_and(|head| is_event_source(&head)))
+    }
+}
+
+/// The method, the target and `Accept`.
+fn parse(head: &[u8]) -> Option<request::Parts> {
+    let text = String::from_utf8_lossy(head);
+    let mut lines = text.trim_start().lines().take_while(|line| !line.is_empty());
+    let mut words = lines.next()?.split(' ');
+    let mut request = Request::builder().method(words.next()?).uri(words.next()?);
+
+    for (name, value) in lines.filter_map(|line| line.split_once(':')) {
+        if name.eq_ignore_ascii_case("accept") {
+            request = request.header(header::ACCEPT, value.trim());
+        }
+    }
+    Some(request.body(()).ok()?.into_parts().0)
+}

@@ -1,0 +1,256 @@
+//! What a client can conclude when a node ends its response or refuses its connection.
+
+use super::memory::set_resident;
+use super::slow_readers::{OWNER, RELAY, stall, start, start_with_data};
+use crate::harness::{BINARY, CLIENT_PORT, Cluster, Socket, sleep_ms, url};
+use crate::scenarios::scenario;
+use anyhow::{Context, Result, ensure};
+use flate2::read::GzDecoder;
+use headwater_env::Connection;
+use headwater_harness::batches;
+use headwater_harness::raw::{Head, request};
+use headwater_harness::sse::Events;
+use serde_json::json;
+use std::time::Duration;
+
+const GZIP: (&str, &str) = ("accept-encoding", "gzip");
+const CLOSE: (&str, &str) = ("connection", "close");
+const EVENTS: (&str, &str) = ("accept", "text/event-stream");
+const MESSAGES: usize = 3_000;
+
+type Reader = Events<Box<dyn Connection>>;
+
+fn text() -> String {
+    "text ".repeat(1_000)
+}
+
+async fn create(cluster: &Cluster, owner: u64, stream: &str, content_type: &str, body: String) -> Result<()> {
+    let client = cluster.client();
+    client.put(url(owner, stream)).content_type(content_type).create().await?;
+    client.post(url(owner, stream)).content_type(content_type).body(body).send().await?.expect(204)?;
+    cluster.move_stream(stream, owner).await
+}
+
+/// Creates a JSON stream of 3 MB.
+async fn create_messages(cluster: &Cluster, owner: u64, stream: &str) -> Result<()> {
+    let messages = json!(vec!["m".repeat(1_000); MESSAGES]);
+    create(cluster, owner, stream, "application/json", messages.to_string()).await
+}
+
+async fn send(cluster: &Cluster, node: u64, request: impl AsRef<[u8]>) -> Result<Socket> {
+    let mut socket = cluster.socket(node, CLIENT_PORT).await?;
+    socket.send(request).await?;
+    Ok(socket)
+}
+
+/// Reads a chunked response that is the last of its connection, and does not announce that.
+async fn last_chunked_body(socket: &mut Socket) -> Result<Vec<u8>> {
+    let head = socket.head().await?;
+    ensure!(head.status == 200 && head.header("transfer-encoding") == Some("chunked"), "{head:?}");
+    ensure!(
+        head.header("connection").is_none() && head.header("keep-alive") == Some("timeout=0"),
+        "{head:?}"
+    );
+
+    let body = socket.body(&head).await?;
+    ensure!(socket.closes().await && socket.unread().is_empty(), "the connection stayed open");
+    Ok(body)
+}
+
+async fn expect_last_compressed_text(socket: &mut Socket) -> Result<()> {
+    let body = last_chunked_body(socket).await?;
+    ensure!(std::io::read_to_string(GzDecoder::new(&body[..]))? == text());
+    Ok(())
+}
+
+async fn follow(cluster: &Cluster, node: u64, target: &str) -> Result<Reader> {
+    Events::over(cluster.socket(node, CLIENT_PORT).await?, target).await
+}
+
+/// Reads until the tail, or until the response ends after a `control` event. Returns whether it has ended.
+async fn ends_cleanly(reader: &mut Reader) -> Result<bool> {
+    let mut is_confirmed = true;
+    while let Some(event) = reader.next().await? {
+        is_confirmed = event.kind == "control";
+        if is_confirmed && event.data.contains(r#""upToDate":true"#) {
+            return Ok(false);
+        }
+    }
+    ensure!(is_confirmed, "the last data has no offset");
+    Ok(true)
+}
+
+#[test]
+fn a_compressed_read_never_announces_a_close() {
+    scenario(async |cluster| {
+        start(cluster).await?;
+        create(cluster, OWNER, "/text", "text/plain", text()).await?;
+        create(cluster, OWNER, "/events", "text/event-stream", text()).await?;
+
+        for node in [OWNER, RELAY] {
+            for stream in ["/text", "/events"] {
+                let read = request("GET", stream, &[GZIP, CLOSE], b"");
+                expect_last_compressed_text(&mut send(cluster, node, read).await?).await?;
+            }
+
+            // The first response has a length, and keeps its connection.
+            let reads = [request("GET", "/text", &[], b""), request("GET", "/text", &[GZIP, CLOSE], b"")];
+            let mut socket = send(cluster, node, reads.concat()).await?;
+            let head = socket.head().await?;
+            ensure!(socket.body(&head).await? == text().as_bytes());
+            expect_last_compressed_text(&mut socket).await?;
+
+            let mut socket = send(cluster, node, request("GET", "/text", &[CLOSE], b"")).await?;
+            ensure!(socket.head().await?.header("connection") == Some("close"));
+        }
+
+        // The node stops while it waits for the owner.
+        cluster.world.delay("n1", "n2", Duration::from_millis(200));
+        let mut socket = send(cluster, RELAY, request("GET", "/text", &[GZIP], b"")).await?;
+        sleep_ms(100).await;
+        cluster.parts(RELAY).frontend.stop();
+        expect_last_compressed_text(&mut socket).await
+    });
+}
+
+#[test]
+fn a_crowded_node_closes_after_a_compressed_read_without_announcing_it() {
+    scenario(async |cluster| {
+        start(cluster).await?;
+        create(cluster, OWNER, "/text", "text/plain", text()).await?;
+
+        // The share for connections holds 341.
+        let mut readers = Vec::new();
+        for _ in 0..350 {
+            readers.push(stall(cluster, OWNER, "/text?offset=now&live=sse").await?);
+        }
+        set_resident(cluster, 116).await?;
+
+        let read = request("GET", "/text", &[GZIP], b"");
+        expect_last_compressed_text(&mut send(cluster, OWNER, read).await?).await
+    });
+}
+
+#[test]
+fn the_results_of_a_batch_have_a_length_or_announce_no_close() {
+    scenario(async |cluster| {
+        start(cluster).await?;
+        cluster.open_stream_on(OWNER, "/near").await?;
+        cluster.open_stream_on(RELAY, "/far").await?;
+        cluster.world.delay("n1", "n2", Duration::from_millis(200));
+
+        let entry = |stream| json!({ "stream": stream, "headers": { "content-type": BINARY }, "text": "x" });
+        let body = batches::body(&[entry("near"), entry("far")]);
+        let batch = String::from_utf8(request("POST", "/__ds/appends", &[CLOSE], body.as_bytes()))?;
+        let results = last_chunked_body(&mut send(cluster, OWNER, &batch).await?).await?;
+        ensure!(String::from_utf8(results)?.lines().count() == 2);
+
+        let mut socket = send(cluster, OWNER, batch.replace("HTTP/1.1", "HTTP/1.0")).await?;
+        let head = socket.head().await?;
+        ensure!(head.header("content-length").is_some(), "{head:?}");
+        ensure!(String::from_utf8(socket.body(&head).await?)?.lines().count() == 2);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_full_node_cuts_other_responses_and_lets_sse_readers_finish_their_event() {
+    scenario(async |cluster| {
+        start_with_data(cluster).await?;
+        create_messages(cluster, OWNER, "/near").await?;
+        create_messages(cluster, RELAY, "/far").await?;
+
+        let forwarded = format!("/far?offset=-1&tail={MESSAGES}&live=sse");
+        let mut readers = Vec::new();
+        for target in
+            ["/large?offset=-1&live=sse", "/near?offset=-1&live=sse", "/far?offset=-1&live=sse", &forwarded]
+        {
+            readers.push((target, follow(cluster, OWNER, target).await?));
+        }
+        let mut catch_up = send(cluster, OWNER, request("GET", "/large", &[], b"")).await?;
+        let head = catch_up.head().await?;
+
+        set_resident(cluster, 116).await?;
+        sleep_ms(2_000).await;
+        ensure!(catch_up.body(&head).await.is_err(), "the stalled read was not cut");
+        for (target, mut reader) in readers {
+            ensure!(reader.head.header("connection") == Some("close"));
+            ensure!(ends_cleanly(&mut reader).await.context(target.to_owned())?, "{target} was not ended");
+        }
+
+        let mut quick = follow(cluster, OWNER, "/near?offset=-1&live=sse").await?;
+        ensure!(!ends_cleanly(&mut quick).await?, "a quick reader was ended");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_forwarded_sse_response_that_loses_its_memory_finishes_its_event() {
+    scenario(async |cluster| {
+        start(cluster).await?;
+        // Each line break becomes seven bytes, so that an event is much larger than a piece of the stream.
+        create(cluster, OWNER, "/lines", "text/plain", "a\n".repeat(400_000)).await?;
+
+        // More than the share for responses holds.
+        let mut readers = Vec::new();
+        for _ in 0..8 {
+            readers.push(follow(cluster, RELAY, "/lines?offset=-1&tail=400000&live=sse").await?);
+        }
+        sleep_ms(5_000).await;
+        ensure!(cluster.parts(RELAY).frontend.capacity_counters().reclaimed > 0);
+
+        let mut ended = 0;
+        for reader in &mut readers {
+            ended += usize::from(ends_cleanly(reader).await?);
+        }
+        ensure!(ended > 1, "{ended} responses have ended");
+        Ok(())
+    });
+}
+
+/// Sends a request in parts of `size` bytes, and reads its response.
+async fn exchange(mut socket: Socket, request: &[u8], size: usize) -> Result<(Head, String)> {
+    for part in request.chunks(size) {
+        socket.send(part).await?;
+        sleep_ms(1).await;
+    }
+    let head = socket.head().await?;
+    let body = String::from_utf8(socket.body(&head).await?)?;
+    Ok((head, body))
+}
+
+#[test]
+fn an_event_source_that_sends_its_request_to_a_full_node_is_told_to_reconnect() {
+    scenario(async |cluster| {
+        start(cluster).await?;
+        cluster.open_stream_on(OWNER, "/a").await?;
+        let mut silent = Vec::new();
+        for _ in 0..400 {
+            silent.push(cluster.socket(OWNER, CLIENT_PORT).await?);
+        }
+        sleep_ms(100).await;
+        set_resident(cluster, 100).await?;
+
+        let sse = "/a?offset=-1&live=sse";
+        let cookie = "c".repeat(10_000);
+        for (target, headers, status) in [
+            (sse, &[EVENTS][..], 200),
+            (sse, &[("cookie", cookie.as_str()), EVENTS][..], 200),
+            (sse, &[][..], 503),
+            ("/a?offset=-1", &[EVENTS][..], 503),
+        ] {
+            for size in [7, usize::MAX] {
+                let socket = silent.pop().context("no connection")?;
+                let (head, body) = exchange(socket, &request("GET", target, headers, b""), size).await?;
+                ensure!(
+                    head.status == status && body.starts_with("retry:") == (status == 200),
+                    "{head:?} {body}"
+                );
+                ensure!((head.header("content-type") == Some(EVENTS.1)) == (status == 200), "{head:?}");
+                ensure!(head.header("access-control-allow-origin") == Some("*"), "{head:?}");
+            }
+        }
+        ensure!(cluster.parts(OWNER).frontend.capacity_counters().refused_requests == 8);
+        Ok(())
+    });
+}
