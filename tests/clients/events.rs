@@ -111,6 +111,31 @@ fn readers_resume_without_gaps_or_duplicates() {
     });
 }
 
+/// The client resumes by itself only because the response has `Connection: close`. Otherwise it reports an error.
+#[test]
+fn an_official_client_that_has_kept_up_resumes_when_its_node_is_killed() {
+    run(async {
+        let cluster = start(&["--routing", "forward"]).await?;
+        let streams = ["/events/killed".to_owned()];
+        let url = cluster.url(ENTRY, &streams[0]);
+        cluster.client().put(&url).content_type("application/json").follow().await?.expect(201)?;
+        let mut writer = Writer { cluster: &cluster, streams: &streams, next: 0 };
+        let mut program = Program::node("readers.js", &["1", &url])?;
+        // The client catches up without SSE.
+        writer.reach(&mut program).await?;
+        writer.reach(&mut program).await?;
+
+        cluster.node(ENTRY).restart_hard().await?;
+        writer.reach(&mut program).await?;
+
+        cluster.client().post(&url).header("stream-closed", "true").follow().await?.expect(204)?;
+        let result = program.result().await?;
+        ensure!(result["wrong"] == json!([]) && result["seen"] == json!([writer.next]), "{result}");
+        ensure!(result["broken"] == 0, "the client reported an error: {result}");
+        Ok(())
+    });
+}
+
 /// Sends the request of a browser's `EventSource`, with `id` on a reconnect.
 async fn event_source(cluster: &Cluster, stream: &str, id: Option<&str>) -> Result<(Raw, Head)> {
     let mut headers = vec![("accept", "text/event-stream"), ("cache-control", "no-cache")];
