@@ -1,6 +1,7 @@
 """A well-behaved client. It blocks, and runs on a thread of its own so that it does not queue behind the load."""
 
 import http.client
+import ssl
 import threading
 import time
 from collections.abc import Mapping
@@ -32,8 +33,12 @@ class Reply:
 class Caller:
     """Keeps one connection open. It retries a request for `patience` seconds, or until `is_over` is set."""
 
-    def __init__(self, port: int, is_over: threading.Event, patience: int) -> None:
-        self.connection = http.client.HTTPConnection(LOOPBACK, port, timeout=patience)
+    def __init__(self, port: int, is_over: threading.Event, patience: int, tls: ssl.SSLContext | None = None) -> None:
+        self.connection = (
+            http.client.HTTPSConnection(LOOPBACK, port, timeout=patience, context=tls)
+            if tls
+            else http.client.HTTPConnection(LOOPBACK, port, timeout=patience)
+        )
         self.is_over, self.patience = is_over, patience
         self.retries = self.connects = 0
 

@@ -1,6 +1,6 @@
 """Checks that no client can push a node past its memory limit, or lock out a well-behaved neighbour.
 
-Each case prints one line. With two nodes, its figures are those of the owner and of the forwarder.
+Each case prints one line. With several nodes, its figures are those of the owner and then of the forwarders.
 """
 
 import argparse
@@ -20,9 +20,12 @@ from named import NAMED
 from namespace import NoNamespace, enter_namespace
 from pairs import PairLoad, all_pairs
 from settings import RESULTS, TARGET
+from spread import SPREAD
+from tls import TLS
 from trial import Load, Options, run_trial
 
-CASES: dict[str, Callable[[], Load]] = NAMED | {pair.name: partial(PairLoad, pair) for pair in all_pairs()}
+PAIRS = {pair.name: partial(PairLoad, pair) for pair in all_pairs()}
+CASES: dict[str, Callable[[], Load]] = {**NAMED, **SPREAD, **TLS, **PAIRS}
 LOGS = TARGET / "tmp/overload"
 # Twice a node's deadline, but less than the 30 s after which it drops a stalled client.
 PATIENCE = 20

@@ -1,6 +1,5 @@
 """An HTTP/1.1 client with a connection for each request in flight."""
 
-import socket
 from contextlib import suppress
 
 from wire import LOOPBACK, Dialer, Exchange, Pool, Request, Socket
@@ -34,7 +33,7 @@ class Http1Exchange(Exchange):
                 self.unsent -= sent
                 if data := data[sent:]:
                     await self.connection.changed()
-                    self.is_interrupted = bool(self.connection.try_receive(1, socket.MSG_PEEK))
+                    self.is_interrupted = self.connection.has_input()
 
     async def status(self) -> int:
         status_line, *lines = (await self.read_until(b"\r\n\r\n")).lower().split(b"\r\n")

@@ -57,7 +57,7 @@ class SlowSseReaders(BusyStream):
     finishers = 15
 
     async def run(self, nodes: Nodes, hold: Hold) -> None:
-        with Dialer(nodes.entry.port) as dialer:
+        with Dialer(nodes.entry.port, tls=nodes.tls) as dialer:
             async with background() as tasks:
                 pool = Http1Pool(dialer)
                 quick = Follower(self.readers, self.producer, self.start, self.text, is_slow=False)

@@ -1,12 +1,15 @@
 """The nodes of one case, and their memory."""
 
 import secrets
+import ssl
 import threading
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager, closing, suppress
+from dataclasses import dataclass
 from pathlib import Path
 
 from caller import Caller
+from security import create_certificates
 from servers import Server, Testbed
 from settings import MIB
 
@@ -22,9 +25,16 @@ def port_of(url: str) -> int:
     return int(url.rpartition(":")[2])
 
 
+@dataclass(frozen=True)
+class Setup:
+    forwarders: int
+    limit: int
+    has_tls: bool
+
+
 class Node:
-    def __init__(self, role: str, server: Server, patience: int) -> None:
-        self.role, self.server, self.patience = role, server, patience
+    def __init__(self, role: str, server: Server, patience: int, tls: ssl.SSLContext | None) -> None:
+        self.role, self.server, self.patience, self.tls = role, server, patience, tls
         self.port = port_of(server.url)
         # Resident bytes: the most so far, the part of them that maps files, and those that are anonymous now.
         self.peak = self.file_backed = self.anonymous = 0
@@ -42,23 +52,24 @@ class Node:
             self.server.process.kill()
 
     def metric(self, name: str) -> float:
-        with closing(Caller(port_of(self.server.admin), threading.Event(), self.patience)) as caller:
+        with closing(Caller(port_of(self.server.admin), threading.Event(), self.patience, self.tls)) as caller:
             text = caller.call("GET", "/metrics", dict([AS_ADMIN])).body.decode()
         return float(text.partition(f"\n{name} ")[2].split()[0])
 
 
 class Nodes:
-    """Clients connect to `entry`. If there are two nodes, the other one owns all streams."""
+    """Clients connect to `entry`. If there are several nodes, the first one owns all streams."""
 
-    def __init__(self, servers: list[Server], stack: ExitStack, patience: int) -> None:
-        roles = ["node"] if len(servers) == 1 else ["owner", "forwarder"]
-        self.all = [Node(role, server, patience) for role, server in zip(roles, servers, strict=True)]
+    def __init__(self, servers: list[Server], stack: ExitStack, patience: int, tls: ssl.SSLContext | None) -> None:
+        roles = ["node"] if len(servers) == 1 else ["owner", *["forwarder"] * (len(servers) - 1)]
+        self.all = [Node(role, server, patience, tls) for role, server in zip(roles, servers, strict=True)]
         self.entry = self.all[-1]
-        self.stack, self.patience = stack, patience
+        self.stack, self.patience, self.tls = stack, patience, tls
         self.is_over = threading.Event()
 
-    def caller(self) -> Caller:
-        return self.stack.enter_context(closing(Caller(self.entry.port, self.is_over, self.patience)))
+    def caller(self, node: Node | None = None) -> Caller:
+        port = (node or self.entry).port
+        return self.stack.enter_context(closing(Caller(port, self.is_over, self.patience, self.tls)))
 
     def watch(self) -> None:
         """Runs on a thread, because a busy event loop would notice a leak too late."""
@@ -68,20 +79,25 @@ class Nodes:
 
 
 @asynccontextmanager
-async def running_nodes(binary: Path, is_forwarded: bool, logs: Path, patience: int) -> AsyncIterator[Nodes]:
+async def running_nodes(binary: Path, setup: Setup, logs: Path, patience: int) -> AsyncIterator[Nodes]:
     with Testbed(logs=logs) as testbed:
         token_file = testbed.path / "admin-token"
         token_file.write_text(ADMIN_TOKEN)
         flags = [
-            f"--memory-limit={LIMIT // MIB}MiB",
+            f"--memory-limit={setup.limit // MIB}MiB",
             "--routing=forward",
             "--allow-listing",
             "--public-admin",
             f"--admin-token-file={token_file}",
         ]
-        servers = await testbed.cluster(binary, 2 if is_forwarded else 1, *flags, joining=["--slots=0"])
+        tls = None
+        if setup.has_tls:
+            flags += await create_certificates(testbed.path)
+            tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            tls.load_verify_locations(testbed.path / "ca")
+        servers = await testbed.cluster(binary, 1 + setup.forwarders, *flags, joining=["--slots=0"])
 
-        nodes = Nodes(servers, testbed, patience)
+        nodes = Nodes(servers, testbed, patience, tls)
         watcher = threading.Thread(target=nodes.watch)
         watcher.start()
         try:

@@ -11,7 +11,7 @@ from background import background
 from behaviours import Tally
 from caller import Failure, Producer
 from neighbour import Neighbour
-from nodes import KILLED_ABOVE, LIMIT, Node, Nodes, running_nodes
+from nodes import KILLED_ABOVE, LIMIT, Node, Nodes, Setup, running_nodes
 from payloads import BINARY, payload
 from settings import MIB
 
@@ -33,6 +33,10 @@ class Load(ABC):
     """The part of a case that differs from the others."""
 
     is_forwarded = False
+    # How many nodes forward, if any do.
+    forwarders = 1
+    limit = LIMIT
+    has_tls = False
     # `None` keeps the kernel's defaults.
     socket_buffer: int | None = SMALL_SOCKET_BUFFER
 
@@ -147,7 +151,7 @@ class Trial:
 
     def check_recovery(self) -> None:
         """Does what an overloaded node refuses. That fails if the load has left reservations behind."""
-        caller, data = self.nodes.caller(), payload(BINARY, 15 * MIB)
+        caller, data = self.nodes.caller(), payload(BINARY, 15 * MIB if self.load.limit >= LIMIT else 4 * MIB)
         try:
             Producer(caller, "/afterwards", BINARY).append(data)
             if caller.call("GET", "/afterwards?offset=-1").body != data:
@@ -162,11 +166,12 @@ class Trial:
         return node.peak - node.file_backed if self.options.discounts_executable else node.peak
 
     def failures(self) -> list[str]:
-        found = [f"the {node.role} exceeded its limit" for node in self.nodes.all if self.peak(node) >= LIMIT]
+        limit = self.load.limit
+        found = [f"the {node.role} exceeded its limit" for node in self.nodes.all if self.peak(node) >= limit]
         found += self.load.failures
         if unexpected := set(self.load.tally.statuses) - EXPECTED_STATUSES:
             found.append(f"the load got the statuses {sorted(unexpected)}")
-        if self.load.tally.offered <= LIMIT:
+        if self.load.tally.offered <= limit:
             found.append("the case offered no more than the limit")
         return found
 
@@ -187,7 +192,8 @@ class Trial:
 
 async def run_trial(load: Load, options: Options, logs: Path) -> tuple[str, list[str]]:
     """Returns a summary and the failures."""
-    async with running_nodes(options.binary, load.is_forwarded, logs, options.patience) as nodes:
+    setup = Setup(load.forwarders if load.is_forwarded else 0, load.limit, load.has_tls)
+    async with running_nodes(options.binary, setup, logs, options.patience) as nodes:
         trial = Trial(load, options, nodes)
         await trial.run()
     return trial.summary(), trial.failures()

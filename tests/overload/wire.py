@@ -3,12 +3,16 @@
 import asyncio
 import select
 import socket
+import ssl
 import struct
 from abc import ABC, abstractmethod
 from dataclasses import dataclass
 from typing import Self
 
 LOOPBACK = "127.0.0.1"
+
+# What a socket raises instead of waiting.
+WOULD_BLOCK = BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError
 
 Headers = tuple[tuple[str, str], ...]
 
@@ -56,9 +60,12 @@ class Exchange(ABC):
 
 
 class Socket:
-    def __init__(self) -> None:
+    def __init__(self, tls: ssl.SSLContext | None) -> None:
         self.raw = socket.socket(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         self.raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if tls:
+            # The first send performs the handshake.
+            self.raw = tls.wrap_socket(self.raw, server_hostname=LOOPBACK, do_handshake_on_connect=False)
         self.has_changed = asyncio.Event()
 
     async def changed(self) -> None:
@@ -68,18 +75,22 @@ class Socket:
     def try_send(self, data: memoryview | bytearray) -> int:
         try:
             return self.raw.send(data)
-        except BlockingIOError:
+        except WOULD_BLOCK:
             return 0
 
     def try_receive(self, limit: int, flags: int = 0) -> bytes:
         """Returns nothing if no data has arrived."""
         try:
             data = self.raw.recv(limit, flags)
-        except BlockingIOError:
+        except WOULD_BLOCK:
             return b""
         if not data:
             raise ConnectionError("the node closed the connection")
         return data
+
+    def has_input(self) -> bool:
+        """Always false with TLS, which cannot peek."""
+        return not isinstance(self.raw, ssl.SSLSocket) and bool(self.try_receive(1, socket.MSG_PEEK))
 
     async def receive(self, limit: int) -> bytes:
         # A socket that always has data must not starve the others.
@@ -96,9 +107,12 @@ class Dialer:
     costs more than the transfer.
     """
 
-    def __init__(self, port: int, host: str = LOOPBACK, receive_buffer: int | None = None) -> None:
+    def __init__(
+        self, port: int, host: str = LOOPBACK, receive_buffer: int | None = None, tls: ssl.SSLContext | None = None
+    ) -> None:
         self.address = (host, port)
         self.receive_buffer = receive_buffer
+        self.tls = tls
         self.epoll = select.epoll()
         self.sockets: dict[int, Socket] = {}
 
@@ -120,7 +134,7 @@ class Dialer:
 
     def connect(self) -> Socket:
         """Does not wait: sends are blocked until the connection is established, and report its failure."""
-        opened = Socket()
+        opened = Socket(self.tls)
         if self.receive_buffer:
             opened.raw.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, self.receive_buffer)
         opened.raw.connect_ex(self.address)
