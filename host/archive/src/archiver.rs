@@ -26,7 +26,20 @@ pub struct Archiver(Arc<Writer>);
 impl Archiver {
     /// Callers of [`Metadata::archive`] wait for [`Archiver::run`] from this call on.
     pub fn new(archive: Archive, metadata: Metadata) -> Archiver {
-        Archiver(Arc::new(Writer::new(archive, metadata)))
+        let writer = Writer::new(archive.clone(), metadata);
+        writer.source.confirm_with(move |index| {
+            let archive = archive.clone();
+            Box::pin(async move { archive.confirm(index).await.map_err(|error| error.to_string()) })
+        });
+        Archiver(Arc::new(writer))
+    }
+
+    /// Resolves if a database lacks something on which the next segment would build, and names that.
+    pub async fn loss(&self) -> String {
+        let mut loss = self.0.loss.subscribe();
+        // The sender lives in `self`, so this cannot fail.
+        let evidence = loss.wait_for(Option::is_some).await.ok();
+        evidence.and_then(|evidence| evidence.clone()).unwrap_or_default()
     }
 
     /// Archives until cancelled. On average, it writes at most once in each `interval`.

@@ -5,12 +5,14 @@
 //! - `parts`: snapshots of any size, which backups use too
 //! - `generations`: which archive is the latest
 //! - `archiver`, `writer`, `prune`, `audit`, `scrub`: a node's background work
+//! - `continuity`: what a database must have before a segment is added to it
 //! - `rival`: two processes of a cluster's only voter
 //! - `recent`: the newest entries, in a separate WAL store
 //! - `replay`, `fence`: reading an archive and ending it
 
 mod archiver;
 mod audit;
+mod continuity;
 mod error;
 mod fence;
 mod generations;

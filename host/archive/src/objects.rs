@@ -53,6 +53,19 @@ impl Archive {
         &self.store
     }
 
+    /// The same archive through another handle to its store, usually a [pinned](Store::pinned) one.
+    pub(crate) fn through(&self, store: Store) -> Archive {
+        Archive { store, ..self.clone() }
+    }
+
+    /// Fails if a database has gone back in time, so that the archive no longer reaches an archived index.
+    pub(crate) async fn confirm(&self, index: u64) -> Result<(), ArchiveError> {
+        if self.store.is_database() && self.last_entry().await?.is_none_or(|last| last.index < index) {
+            return Err(ArchiveError::StoreReverted(index));
+        }
+        Ok(())
+    }
+
     /// Starts the archive of a restored cluster.
     pub async fn initialize(&self, state: &State) -> Result<(), ArchiveError> {
         self.write_snapshot(state).await?;

@@ -37,13 +37,17 @@ pub(crate) async fn run(writer: &Writer) {
 }
 
 pub(crate) async fn prune(writer: &Writer, head: Head) -> Result<(), BoxError> {
-    let Writer { archive, metadata, .. } = writer;
+    let metadata = &writer.metadata;
     metadata.wait_for(|view| view.index() >= head.last.index).await;
     let view = metadata.view();
     // The snapshot becomes the only copy, so another member must confirm this state. Proposing the current
     // floor does that, and also shows that this node has the session it needs below.
     metadata.propose(Command::PruneArchive(view.archive_floor())).await?;
     metadata.archive(view.index()).await?;
+
+    // The snapshot, the watermark and the deletions rest on each other, and on the archive of this server.
+    let archive = writer.archive.through(writer.archive.store.pinned().await?);
+    archive.confirm(view.index()).await?;
     let size = archive.write_snapshot(&view).await?;
     // A lost write shows only once its page has left the caches, which may have happened during the upload.
     let written = view.clone();
@@ -56,6 +60,7 @@ pub(crate) async fn prune(writer: &Writer, head: Head) -> Result<(), BoxError> {
     }
     let reached = metadata.reached().ok_or("the local state is being repaired")?;
     metadata.archive(reached.index).await?;
+    archive.confirm(reached.index).await?;
     // The watermark lets a reader reject a chain of recreated segments.
     archive.store.note_reached(reached).await?;
 

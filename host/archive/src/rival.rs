@@ -77,7 +77,7 @@ pub(crate) async fn check_next(writer: &Writer) -> Result<(), ArchiveError> {
 /// Takes the next number with an empty segment that is never deleted. An earlier process runs into it, however long
 /// it has been paused. Fails if the archive is ahead of the local log.
 pub(crate) async fn fence(writer: &Writer) -> Result<(), ArchiveError> {
-    let archive = &writer.archive;
+    let archive = &writer.archive.through(writer.archive.store.pinned().await?);
     loop {
         let found = archive.find_last(0).await;
         if matches!(found, Err(ArchiveError::Damaged { .. })) && writer.pass_damaged_end().await? {

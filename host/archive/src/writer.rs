@@ -2,11 +2,14 @@
 
 use crate::objects::{LOG, Written};
 use crate::segment::{Head, Segment};
-use crate::{Archive, ArchiveError, rival};
+use crate::{Archive, ArchiveError, continuity, rival};
 use headwater_metadata::{LogPoint, View};
 use headwater_raft::{ArchiveSource, Metadata};
+use headwater_store::StoreError;
+use headwater_store::internal::Server;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::watch;
 
 pub(crate) struct Writer {
     pub archive: Archive,
@@ -18,6 +21,10 @@ pub(crate) struct Writer {
     accepted: Mutex<Option<Head>>,
     /// The index of the last snapshot with which this node has bridged a gap.
     last_snapshot: AtomicU64,
+    /// The database server of the last write.
+    server: Mutex<Option<Server>>,
+    /// What shows that the store is older than the local log, although its archive is not.
+    pub loss: watch::Sender<Option<String>>,
 }
 
 impl Writer {
@@ -29,6 +36,8 @@ impl Writer {
             head: Mutex::default(),
             accepted: Mutex::default(),
             last_snapshot: AtomicU64::default(),
+            server: Mutex::default(),
+            loss: watch::Sender::default(),
         }
     }
 
@@ -66,6 +75,13 @@ impl Writer {
         self.last_snapshot.load(Ordering::Relaxed)
     }
 
+    /// Makes the node exit, and returns the error of the write.
+    pub fn report_loss(&self, evidence: String) -> ArchiveError {
+        let reason = format!("{evidence}, so it has gone back in time");
+        self.loss.send_replace(Some(evidence));
+        StoreError::Failed { what: "match the metadata".into(), reason }.into()
+    }
+
     /// Archives at least up to `target` and returns the archived index. Cancellation is safe.
     pub async fn write(&self, target: u64) -> Result<u64, ArchiveError> {
         // An operator may repair the archive after an error, so the head is looked up again.
@@ -78,7 +94,7 @@ impl Writer {
 
     /// Continues the archive with a snapshot if its last segment is corrupt. Returns whether it has a new end.
     pub async fn pass_damaged_end(&self) -> Result<bool, ArchiveError> {
-        let archive = &self.archive;
+        let archive = &self.archive.through(self.archive.store.pinned().await?);
         // Only a listing shows that a number is taken: a proxy may return an error page for any key.
         let numbers = archive.list(LOG).await?;
         let Some(&last) = numbers.last() else { return Ok(false) };
@@ -96,7 +112,7 @@ impl Writer {
         if let Some(head) = head {
             self.check(head, applied).await?;
         }
-        let segment = self.bridge(head, applied, &self.metadata.view()).await?;
+        let segment = self.bridge(archive, head, applied, &self.metadata.view()).await?;
         if let Written::Stored(head) = archive.write_segment(last + 1, &segment).await? {
             self.accept_if_later(head);
         }
@@ -117,8 +133,7 @@ impl Writer {
 
     async fn write_segments(&self, target: u64) -> Result<u64, ArchiveError> {
         let mut lost_race = false;
-        let reconnects = self.archive.store.reconnects();
-        self.forget_doubtful_head().await?;
+        let archive = self.pin().await?;
 
         loop {
             // In this order: a segment must hold no entry later than the view that supplies the floor.
@@ -136,16 +151,13 @@ impl Writer {
                 }
             }
 
-            let segment = self.next_segment(head, applied, &view).await?;
-            let written =
-                self.archive.write_segment(head.map_or(floor, |head| head.number + 1), &segment).await?;
-            if let (Some(previous), Written::Stored(_)) = (head, &written)
-                && self.archive.store.reconnects() != reconnects
-                && self.withdraw_if_detached(previous).await?
-            {
+            let segment = self.next_segment(&archive, head, applied, &view).await?;
+            if !Box::pin(continuity::may_follow(self, head, &segment, &view)).await? {
+                self.set_head(None);
                 continue;
             }
 
+            let written = archive.write_segment(head.map_or(floor, |head| head.number + 1), &segment).await?;
             lost_race = matches!(written, Written::Taken(..));
             if let Written::Taken(head, taken) = &written {
                 rival::check_author(self, *head, taken).await?;
@@ -166,27 +178,16 @@ impl Writer {
         }
     }
 
-    /// A database can go back in time. A segment after a lost one would make the archive unreadable.
-    async fn forget_doubtful_head(&self) -> Result<(), ArchiveError> {
-        if let Some(head) = self.head().filter(|_| self.archive.store.is_database())
-            && (head.last.index < self.metadata.archived()
-                || self.archive.read_segment(head.number).await?.is_none())
-        {
-            *self.head.lock() = None;
+    /// Returns the archive on one database server. Forgets a head that may hide that this server has gone back in
+    /// time: one from another server, or one before what another node has archived.
+    async fn pin(&self) -> Result<Archive, ArchiveError> {
+        let store = self.archive.store.pinned_to_known_server().await?;
+        let has_moved = std::mem::replace(&mut *self.server.lock(), store.pin()) != store.pin();
+        let is_behind = self.head().is_some_and(|head| head.last.index < self.metadata.archived());
+        if store.is_database() && (has_moved || is_behind) {
+            self.set_head(None);
         }
-        Ok(())
-    }
-
-    /// A write can be retried on a server that lacks the `previous` segment. Returns true if it has deleted the new one.
-    async fn withdraw_if_detached(&self, previous: Head) -> Result<bool, ArchiveError> {
-        if self.archive.read_segment(previous.number).await?.is_some() {
-            return Ok(false);
-        }
-        let key = self.archive.key(LOG, previous.number + 1);
-        tracing::warn!(%key, "deleting a new archive segment, because the database lacks the one before it");
-        self.archive.store.delete_objects(&[key]).await?;
-        self.set_head(None);
-        Ok(true)
+        Ok(self.archive.through(store))
     }
 
     async fn locate(&self, from: u64) -> Result<Option<Head>, ArchiveError> {
@@ -222,6 +223,7 @@ impl Writer {
 
     async fn next_segment(
         &self,
+        archive: &Archive,
         head: Option<Head>,
         applied: LogPoint,
         view: &View,
@@ -235,17 +237,18 @@ impl Writer {
             });
         }
         // The archive is new, or the local log was purged beyond it.
-        self.bridge(head, applied, view).await
+        self.bridge(archive, head, applied, view).await
     }
 
     /// Stores a snapshot, and returns a segment that needs none of the earlier ones.
     async fn bridge(
         &self,
+        archive: &Archive,
         head: Option<Head>,
         applied: LogPoint,
         view: &View,
     ) -> Result<Segment, ArchiveError> {
-        self.archive.write_snapshot(view).await?;
+        archive.write_snapshot(view).await?;
         self.last_snapshot.store(view.index(), Ordering::Relaxed);
         let weight_before = head.map_or(view.archive_floor().rebase_at, |head| head.weight);
         Ok(Segment { weight_before, ..Segment::empty(applied) })

@@ -7,6 +7,7 @@ use crate::{Controller, Movement};
 use headwater_env::Outage;
 use headwater_metadata::{Command, ObjectKey, StreamId, View};
 use headwater_node_stream::Streams;
+use headwater_node_stream::log::prepare_deletion;
 use headwater_node_stream::relocate::LostObjects;
 use headwater_store::collect as store;
 use std::collections::BTreeMap;
@@ -98,10 +99,12 @@ pub async fn delete_unlinked(controller: &Controller, objects: &[ObjectKey]) -> 
 
 async fn delete_batch(controller: &Controller, batch: &[ObjectKey]) -> bool {
     // Deletion is irreversible, so do not act on state that no other node has.
-    if controller.metadata.barrier().await.is_err() || !note_reached(controller).await {
+    if controller.metadata.barrier().await.is_err() {
         return false;
     }
-    let objects = store::delete(&controller.stores.main, batch).await;
+    let Some(stores) = prepare_deletion(&controller.metadata, &controller.stores).await else { return false };
+
+    let objects = store::delete(&stores.main, batch).await;
     let deleted = objects.len();
     tracing::debug!(deleted, "deleted unreferenced objects");
     if let Err(why) = controller.metadata.propose(Command::Forget { objects }).await {
@@ -109,8 +112,4 @@ async fn delete_batch(controller: &Controller, batch: &[ObjectKey]) -> bool {
         return false;
     }
     deleted == batch.len()
-}
-
-pub async fn note_reached(controller: &Controller) -> bool {
-    headwater_node_stream::note_reached(&controller.metadata, &controller.stores.main).await
 }

@@ -4,9 +4,9 @@
 //! Finding them takes listings, which can be long. So this runs apart from the deletion of unlinked objects.
 
 use crate::Controller;
-use crate::gc::note_reached;
 use headwater_metadata::{Retired, Session, View, WalStore};
-use headwater_store::{collect as store, recover};
+use headwater_node_stream::log::prepare_deletion;
+use headwater_store::{Store, collect as store, recover};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,18 +89,19 @@ pub async fn delete_orphans(controller: &Controller, session: Session) -> bool {
         return false;
     }
     let view = controller.metadata.view();
-    if !is_recovered(&view, session) || !note_reached(controller).await {
+    if !is_recovered(&view, session) {
         return false;
     }
+    let Some(stores) = prepare_deletion(&controller.metadata, &controller.stores).await else { return false };
+    let main = &stores.main;
 
-    store::delete_unfinished(&controller.stores.main, session).await;
+    store::delete_unfinished(main, session).await;
     let log = match view.retired(session) {
-        Some(ended) => delete_log(controller, &view, ended).await,
+        Some(ended) => delete_log(controller, main, &view, ended).await,
         // Without a record there is no proof that a WAL was replayed.
         None => true,
     };
 
-    let main = &controller.stores.main;
     let after = listed_up_to(&view, session);
     let listed = store::orphans_after(main, session, after, |object| view.accounts_for(object)).await;
     let outage = &controller.movement.collection.listing;
@@ -113,7 +114,7 @@ pub async fn delete_orphans(controller: &Controller, session: Session) -> bool {
         Ok(orphans) if orphans.is_empty() => log,
         Ok(orphans) => {
             controller.env.blocking(move || view.verify_references()).await;
-            let deleted = store::delete(&controller.stores.main, &orphans).await.len();
+            let deleted = store::delete(main, &orphans).await.len();
             tracing::info!(%session, deleted, found = orphans.len(), "deleted orphan objects of a retired session");
             false
         }
@@ -136,11 +137,11 @@ fn listed_up_to(view: &View, session: Session) -> Option<u64> {
 
 /// Deletes the remains of a recovered WAL, unless it holds the only copy of some records. Returns true if no
 /// work remains.
-async fn delete_log(controller: &Controller, view: &View, ended: &Retired) -> bool {
+async fn delete_log(controller: &Controller, main: &Store, view: &View, ended: &Retired) -> bool {
     match view.keeps_log(ended) {
         true => ended.unexplained,
         false => match view.wal_store(ended.session) {
-            None => recover::delete_rest(&controller.stores.main, ended.session, ended.wal).await,
+            None => recover::delete_rest(main, ended.session, ended.wal).await,
             Some(location) => delete_separate_log(controller, view, ended, location).await,
         },
     }

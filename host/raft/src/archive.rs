@@ -13,6 +13,7 @@ use crate::metadata::Metadata;
 use crate::types::point;
 use crate::wire;
 use futures_util::future::OptionFuture;
+use headwater_env::BoxFuture;
 use headwater_metadata::version::V15;
 use headwater_metadata::{Digest, Entry, LogPoint, Session, StreamId};
 use headwater_node_transport::Lane;
@@ -20,8 +21,8 @@ use openraft::entry::RaftEntry;
 use openraft::{EntryPayload, RaftLogReader};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -44,10 +45,14 @@ const MAX_DEFERRED: usize = 64;
 #[error("timed out archiving metadata in the shared store: {0}")]
 pub struct NotArchived(String);
 
+/// Fails unless the archive in the store reaches an index.
+type Confirmation = Box<dyn Fn(u64) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+
 /// The progress of the archive, as known to this member.
 #[derive(Default)]
 pub(crate) struct ArchiveProgress {
     has_archiver: AtomicBool,
+    confirmation: OnceLock<Confirmation>,
     requested: watch::Sender<u64>,
     archived: watch::Sender<u64>,
     /// Indexes to archive without haste, and the time of each request. Both ascend.
@@ -154,6 +159,14 @@ impl Metadata {
             return Ok(());
         }
         wait(&self.core, index).await.map(drop)
+    }
+
+    /// Fails if the store has gone back in time, so that its archive no longer covers an archived index.
+    pub async fn confirm_archived(&self, index: u64) -> Result<(), String> {
+        match self.core.archive.confirmation.get() {
+            Some(confirm) if self.waits_for_archive() => confirm(index).await,
+            _ => Ok(()),
+        }
     }
 
     /// Like [`Metadata::archive`], but the session's WAL suffices. Must not justify a deletion.
@@ -313,6 +326,14 @@ impl ArchiveSource {
                 Some(()) = OptionFuture::from(delay) => {}
             }
         }
+    }
+
+    /// Sets how [`Metadata::confirm_archived`] reads the store. Only the first call counts.
+    pub fn confirm_with(
+        &self,
+        confirm: impl Fn(u64) -> BoxFuture<'static, Result<(), String>> + Send + Sync + 'static,
+    ) {
+        let _ = self.0.archive.confirmation.set(Box::new(confirm));
     }
 
     /// Releases the callers that wait for an index up to `index`.

@@ -26,6 +26,11 @@ pub trait Log: Send + Sync + 'static {
     fn archive(&self, _index: u64) -> BoxFuture<'_, Result<(), NotArchived>> {
         Box::pin(async { Ok(()) })
     }
+    /// Fails if the store has gone back in time, so that its archive no longer covers an archived index.
+    #[doc(hidden)]
+    fn confirm_archived(&self, _index: u64) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async { Ok(()) })
+    }
     /// Like [`Log::archive`], but the session's separate WAL store suffices. Must not justify a deletion.
     #[doc(hidden)]
     fn make_restorable(&self, index: u64) -> BoxFuture<'_, Result<(), NotArchived>> {
@@ -96,6 +101,10 @@ impl Log for Metadata {
 
     fn archive(&self, index: u64) -> BoxFuture<'_, Result<(), NotArchived>> {
         Box::pin(Metadata::archive(self, index))
+    }
+
+    fn confirm_archived(&self, index: u64) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(Metadata::confirm_archived(self, index))
     }
 
     fn make_restorable(&self, index: u64) -> BoxFuture<'_, Result<(), NotArchived>> {

@@ -65,7 +65,10 @@ impl Restore {
         if DataDir::exists_at(&env, &options.data) {
             open_unused(&env, &options).await?;
         }
-        let store = stores.main.clone();
+
+        // The plan is made from one database server's contents.
+        let store = stores.main.pinned().await?;
+        let stores = stores.with_main(store.clone());
         let previous = latest_generation(&store).await?;
         let state = match previous {
             Some(generation) => {

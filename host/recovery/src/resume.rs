@@ -38,7 +38,7 @@ async fn is_ahead(
 ) -> Result<bool> {
     let store = stores.find_wal(wal.location.as_ref()).await?;
     let range = match sealer {
-        Some(by) => wal.seal(&store, by).await?,
+        Some(by) => wal.seal(&store, by, false).await?,
         None => wal.locate(&store).await?,
     };
     let Some(range) = range else { return Ok(false) };

@@ -170,7 +170,7 @@ pub async fn serve(
             tasks.spawn(responder.clone().complete(parts.clone()));
         }
 
-        let Some(end) = session_ends(parts, &streams, stop.as_mut()).await else {
+        let Some(end) = session_ends(parts, &started.archiver, &streams, stop.as_mut()).await else {
             started.audit.before_stop().await;
             let timeout = parts.settings.process.drain_timeout;
             let until = (!timeout.is_zero()).then(|| parts.env.clock.monotonic() + timeout);
@@ -371,6 +371,8 @@ async fn start_session(
         why = fatal.wait_for(Option::is_some) => Err(NodeError::Fatal(reason(why.ok().as_deref()))),
         () = stop => Ok(SessionStart::Stopped),
         result = registered => result,
+        // The registration would wait for the archive for ever.
+        error = Box::pin(store_check::watch::main_store_loss(parts, &started.archiver)) => Err(error.into()),
     }
 }
 
@@ -467,6 +469,7 @@ fn reason(why: Option<&Option<Fatal>>) -> Fatal {
 /// Waits for the session to end. Returns `None` on shutdown.
 async fn session_ends(
     parts: &Components,
+    archiver: &Archiver,
     streams: &Streams,
     stop: Pin<&mut impl Future<Output = ()>>,
 ) -> Option<End> {
@@ -482,7 +485,7 @@ async fn session_ends(
         // The WAL was sealed or failed. The next registration detects a replacement.
         Ok(_) = over.wait_for(|over| *over) => End::Over(None),
         () = stop => return None,
-        error = store_check::watch::loss(parts, streams) => End::Loss(error),
+        error = store_check::watch::loss(parts, archiver, streams) => End::Loss(error),
     })
 }
 

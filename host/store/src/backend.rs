@@ -1,10 +1,11 @@
 //! What is behind a store, and the behaviour that depends on it.
 
 use crate::bucket::{Provider, azure, google};
+use crate::database::Database;
 use crate::diagnosis::{self, causes, describe_for};
 use crate::failure::{Cause, Reason};
 use crate::local::LocalFiles;
-use crate::postgres::{self, Postgres};
+use crate::postgres;
 use crate::storage_class;
 use crate::store::Kind;
 use std::error::Error;
@@ -30,7 +31,7 @@ pub(crate) enum Backend {
         provider: Provider,
         is_express: bool,
     },
-    Postgres(Postgres),
+    Database(Arc<dyn Database>),
 }
 
 impl Backend {
@@ -47,13 +48,13 @@ impl Backend {
         match self {
             Backend::Memory => Kind::Memory,
             Backend::Directory(_) => Kind::File,
-            Backend::Bucket { .. } | Backend::Postgres(_) => Kind::S3,
+            Backend::Bucket { .. } | Backend::Database(_) => Kind::S3,
         }
     }
 
     /// Whether requests cross a network.
     pub(crate) fn is_remote(&self) -> bool {
-        matches!(self, Backend::Bucket { .. } | Backend::Postgres(_))
+        matches!(self, Backend::Bucket { .. } | Backend::Database(_))
     }
 
     /// Whether listings are sorted by key.
@@ -68,9 +69,9 @@ impl Backend {
         }
     }
 
-    pub(crate) fn database(&self) -> Option<&Postgres> {
+    pub(crate) fn database(&self) -> Option<&dyn Database> {
         match self {
-            Backend::Postgres(database) => Some(database),
+            Backend::Database(database) => Some(&**database),
             _ => None,
         }
     }
@@ -79,7 +80,7 @@ impl Backend {
         match self {
             Backend::Bucket { is_express: true, .. } => EXPRESS_WAL_INTERVAL,
             Backend::Bucket { .. } => BUCKET_WAL_INTERVAL,
-            Backend::Memory | Backend::Directory(_) | Backend::Postgres(_) => Duration::ZERO,
+            Backend::Memory | Backend::Directory(_) | Backend::Database(_) => Duration::ZERO,
         }
     }
 
@@ -95,7 +96,7 @@ impl Backend {
             Backend::Bucket { provider: Provider::S3, .. } => Some(diagnosis::NETWORK_REMEDY),
             Backend::Bucket { provider: Provider::Azure, .. } => Some(azure::NETWORK_REMEDY),
             Backend::Bucket { provider: Provider::Google, .. } => Some(google::NETWORK_REMEDY),
-            Backend::Postgres(_) => Some(postgres::NETWORK_REMEDY),
+            Backend::Database(_) => Some(postgres::NETWORK_REMEDY),
         }
     }
 
@@ -105,7 +106,7 @@ impl Backend {
             return reason;
         }
         let message = match (self, error.source()) {
-            (Backend::Postgres(_), Some(source)) => match source.downcast_ref::<Reason>() {
+            (Backend::Database(_), Some(source)) => match source.downcast_ref::<Reason>() {
                 Some(reason) => return reason.clone(),
                 None => causes(source),
             },

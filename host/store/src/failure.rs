@@ -35,6 +35,8 @@ pub(crate) enum Cause {
     LoginRejected,
     /// The database does not exist.
     MissingDatabase,
+    /// A pinned request has reached another database server.
+    ServerChanged,
     Other,
 }
 

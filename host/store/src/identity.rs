@@ -16,11 +16,6 @@ impl Store {
         self.backend().database().into_iter().for_each(|database| database.reconnect());
     }
 
-    /// How often a database has given up all its connections, as it does when it reaches another server.
-    pub fn reconnects(&self) -> u64 {
-        self.backend().database().map_or(0, |database| database.reconnects())
-    }
-
     /// Whether a database has rejected the credentials of the last connection.
     pub fn is_login_rejected(&self) -> bool {
         self.backend().database().is_some_and(|database| database.is_login_rejected())

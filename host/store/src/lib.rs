@@ -6,7 +6,7 @@
 //! - `store`, `race`, `versioning`, `layout`, `generation`, `identity`: opening and probing a store, and its keys
 //! - `backend`: what depends on the type of store
 //! - `bucket`, `redact`: the clients of S3, Azure and Google Cloud Storage, and credentials in URLs
-//! - `postgres`: a table in PostgreSQL as an object store
+//! - `database`, `postgres`: a table in PostgreSQL as an object store
 //! - `create`, `read`, `listing`, `objects`: requests
 //! - `request`, `hedge`, `throttle`, `loss`, `failure`, `diagnosis`, `storage_class`: their timeouts, retries and errors
 //! - `counters`, `stats`, `health`: metrics, and whether the store is failing, full or slow
@@ -27,6 +27,7 @@ pub mod compact;
 mod compat;
 mod counters;
 mod create;
+mod database;
 mod diagnosis;
 mod failure;
 mod folders;
@@ -80,6 +81,7 @@ pub use wal::{Permit, Record, Sink, Ticket, Wal, WalError, WalOptions};
 pub mod internal {
     pub use crate::budget::Budget;
     pub use crate::checksum::crc32c_append;
+    pub use crate::database::{Database, Server, server_changed};
     pub use crate::health::time_write;
     pub use crate::id_object::{IdObject, resembles_id};
     pub use crate::listing::Listing;
@@ -90,5 +92,5 @@ pub mod internal {
     pub use crate::stores::{StoreOpener, Stores};
     pub use crate::wal::erase::{CutError, cut_wal, is_wal_erased};
     pub use crate::wal::pacer::Pacer;
-    pub use crate::wal::writer::{is_wal_idle, look_for_seal, wal_started};
+    pub use crate::wal::writer::{TrimmedGroups, is_wal_idle, look_for_seal, wal_started};
 }

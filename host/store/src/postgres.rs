@@ -25,6 +25,7 @@ pub(crate) use error::NETWORK_REMEDY;
 pub(crate) use url::check_no_secrets;
 pub use url::{is_url, url_of_keywords};
 
+use crate::database::{Database, Server};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
@@ -47,6 +48,8 @@ const DELETE_BATCH: usize = 100;
 #[derive(Clone)]
 pub(crate) struct Postgres {
     table: Arc<Table>,
+    /// The only server on which it writes and deletes.
+    pin: Option<Server>,
 }
 
 impl Postgres {
@@ -57,36 +60,7 @@ impl Postgres {
         env: Env,
     ) -> Result<Postgres, String> {
         let settings = Settings::parse(url, &variables.into_iter().collect())?;
-        Ok(Postgres { table: Arc::new(Table::new(settings, env)) })
-    }
-
-    /// Makes later requests use new connections.
-    pub(crate) fn reconnect(&self) {
-        self.table.pool.primary.reconnect();
-    }
-
-    pub(crate) fn reconnects(&self) -> u64 {
-        self.table.pool.primary.generation()
-    }
-
-    pub(crate) fn is_login_rejected(&self) -> bool {
-        self.table.pool.primary.is_login_rejected()
-    }
-
-    /// What the server has recently warned of or refused.
-    pub(crate) fn warnings(&self) -> Vec<String> {
-        self.table.pool.primary.warnings.recent()
-    }
-
-    /// The server that runs statements now.
-    pub(crate) async fn server(&self) -> Result<primary::Server> {
-        self.table.pool.server().await.map_err(|error| self.error(error))
-    }
-
-    /// Waits until an existing object has reached the synchronous standbys. A commit whose wait for them was
-    /// interrupted is visible before that.
-    pub(crate) async fn flush(&self, path: &Path) -> Result<()> {
-        self.table.flush(path).await.map_err(|error| self.error(error))
+        Ok(Postgres { table: Arc::new(Table::new(settings, env)), pin: None })
     }
 
     /// Reads in a task, which is aborted if the caller is dropped. Otherwise a suspended read-ahead would keep all
@@ -126,6 +100,41 @@ impl Postgres {
             }
         });
         pages.try_flatten().boxed()
+    }
+}
+
+#[async_trait]
+impl Database for Postgres {
+    fn objects(&self, pin: Option<Server>) -> Arc<dyn ObjectStore> {
+        Arc::new(Postgres { table: self.table.clone(), pin })
+    }
+
+    async fn server(&self) -> Result<Server> {
+        self.table.pool.server().await.map_err(|error| self.error(error))
+    }
+
+    fn known_server(&self) -> Option<Server> {
+        self.table.pool.primary.server()
+    }
+
+    async fn missing(&self, keys: &[Path]) -> Result<Vec<Path>> {
+        self.table.missing(keys).await.map_err(|error| self.error(error))
+    }
+
+    async fn flush(&self, path: &Path) -> Result<()> {
+        self.table.flush(path).await.map_err(|error| self.error(error))
+    }
+
+    fn reconnect(&self) {
+        self.table.pool.primary.reconnect();
+    }
+
+    fn is_login_rejected(&self) -> bool {
+        self.table.pool.primary.is_login_rejected()
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        self.table.pool.primary.warnings.recent()
     }
 }
 
@@ -177,7 +186,12 @@ impl ObjectStore for Postgres {
                 format!("{path} exceeds {MAX_OBJECT_BYTES} bytes, the limit of PostgreSQL; use a bucket");
             return Err(Error::NotSupported { source: reason.into() });
         }
-        match self.table.insert(path, &payload, overwrite).await.map_err(|error| self.error(error))? {
+        match self
+            .table
+            .insert(path, &payload, overwrite, self.pin)
+            .await
+            .map_err(|error| self.error(error))?
+        {
             true => Ok(PutResult { e_tag: None, version: None, extensions: Default::default() }),
             false => Err(Error::AlreadyExists { path: path.to_string(), source: "duplicate key".into() }),
         }
@@ -214,7 +228,7 @@ impl ObjectStore for Postgres {
             let this = this.clone();
             async move {
                 let paths = batch.into_iter().collect::<Result<Vec<_>>>()?;
-                this.table.delete(&paths).await.map_err(|error| this.error(error))?;
+                this.table.delete(&paths, this.pin).await.map_err(|error| this.error(error))?;
                 Ok::<_, Error>(stream::iter(paths).map(Ok))
             }
         };

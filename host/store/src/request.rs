@@ -70,7 +70,10 @@ impl Store {
             | Error::NotSupported { .. }
             | Error::InvalidPath { .. }
             | Error::UnknownConfigurationKey { .. } => Failure::Permanent(self.diagnose(&error)),
-            other => Failure::Transient(self.diagnose(&other)),
+            other => match self.diagnose(&other) {
+                reason if reason.cause == Cause::ServerChanged => Failure::Permanent(reason),
+                reason => Failure::Transient(reason),
+            },
         }
     }
 

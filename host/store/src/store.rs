@@ -4,6 +4,7 @@ use crate::backend::Backend;
 use crate::bucket::{self, Provider, Refresher};
 use crate::counters::Counters;
 use crate::create::Created;
+use crate::database::{Database, Server};
 use crate::diagnosis::describe;
 use crate::failure::{Cause, Failure, Reason};
 use crate::folders::Folders;
@@ -74,6 +75,8 @@ struct Inner {
     memory: MemoryBudget,
     /// The store is a separate one for WALs.
     is_separate: bool,
+    /// The only database server on which `objects` writes and deletes.
+    pin: Option<Server>,
 }
 
 impl Inner {
@@ -95,6 +98,7 @@ impl Inner {
             scope: Path::default(),
             memory: MemoryBudget::default(),
             is_separate: false,
+            pin: None,
         }
     }
 
@@ -185,7 +189,7 @@ impl Store {
         Store::reject_credentials(url)?;
         if postgres::is_url(url) {
             let database = Postgres::open(url, settings, env.clone()).map_err(invalid)?;
-            return Ok(Inner::new(Arc::new(database.clone()), Backend::Postgres(database), env).into_store());
+            return Ok(Store::from_database(Arc::new(database), env));
         }
 
         let parsed = Url::parse(url).map_err(|error| invalid(error.to_string()))?;
@@ -250,6 +254,12 @@ impl Store {
         Inner::new(objects, Backend::simulating(kind), env).into_store()
     }
 
+    /// A store in any database.
+    #[doc(hidden)]
+    pub fn from_database(database: Arc<dyn Database>, env: Env) -> Store {
+        Inner::new(database.objects(None), Backend::Database(database), env).into_store()
+    }
+
     /// A store for simulations: objects live in `objects`, and file WALs in the existing directory `root` of
     /// `env.disk`.
     #[cfg(any(debug_assertions, feature = "faults"))]
@@ -285,6 +295,16 @@ impl Store {
 
     pub(crate) fn is_separate(&self) -> bool {
         self.inner.is_separate
+    }
+
+    pub(crate) fn with_pin(&self, objects: Arc<dyn ObjectStore>, pin: Option<Server>) -> Store {
+        Inner { objects, pin, ..Inner::clone(&self.inner) }.into_store()
+    }
+
+    /// The database server to which this handle is [pinned](Store::pinned).
+    #[doc(hidden)]
+    pub fn pin(&self) -> Option<Server> {
+        self.inner.pin
     }
 
     pub(crate) fn with_scope(&self, scope: Path) -> Store {
@@ -508,7 +528,7 @@ impl Store {
     pub(crate) async fn flush(&self, path: &Path) -> Result<(), Failure> {
         if let Some(database) = self.backend().database() {
             let started = self.now();
-            let response = self.env().timeout(request_timeout(0), Box::pin(database.flush(path))).await;
+            let response = self.env().timeout(request_timeout(0), database.flush(path)).await;
             self.record_response(Method::Put, started, 0, response.as_ref());
             let response = response
                 .ok_or_else(|| self.timed_out(Method::Put, || format!("timed out flushing {path}")))?;

@@ -61,6 +61,11 @@ impl Stores {
         Stores { opener: Some(opener), ..self }
     }
 
+    /// These stores with another handle to the main one.
+    pub fn with_main(&self, main: Store) -> Stores {
+        Stores { main, ..self.clone() }
+    }
+
     /// The separate WAL store of this process, and its location.
     pub fn separate(&self) -> Option<(&WalStore, &Store)> {
         self.separate.as_ref().map(|(location, store)| (location, store))

@@ -1,5 +1,6 @@
 //! Released names and shapes, as conversions to the current ones. The product does not use them.
 
+use crate::log::prepare_deletion;
 use crate::quota::{Enforcement, QuotaExceeded};
 use crate::{
     Append, Appended, Create, CreateOptions, Created, Lease, Log, Parts, Settings, StreamError, Streams,
@@ -17,6 +18,14 @@ pub use crate::StreamLoad as Busy;
 pub use crate::TransferOutcome as HandedOver;
 /// Alias of [`LostObjects`](crate::relocate::LostObjects).
 pub use crate::relocate::LostObjects as Lost;
+
+/// Returns whether objects that the local view no longer needs may be deleted. Must precede every deletion.
+///
+/// Archives the view and advances the store's GC watermark, so that neither a restore nor a node runs on older
+/// metadata. Returns false on failure and during a backup.
+pub async fn note_reached(log: &dyn Log, store: &Store) -> bool {
+    prepare_deletion(log, &store.clone().into()).await.is_some()
+}
 
 /// Settings of the streams of a node.
 #[derive(Clone, Debug)]

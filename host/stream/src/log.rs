@@ -5,29 +5,41 @@
 //! reflected in the local view. Callers must check the view, not just the response.
 
 use headwater_env::{Backoff, Env};
-use headwater_metadata::{Command, Outcome};
-use headwater_raft::{NoQuorum, ProposeError};
+use headwater_metadata::{Command, LogPoint, Outcome};
+use headwater_raft::{BoxError, NoQuorum, ProposeError};
 use headwater_store::Store;
+use headwater_store::internal::Stores;
 use std::time::Duration;
 
+pub use crate::compat::note_reached;
 #[doc(inline)]
 pub use headwater_raft::Log;
 
-/// Returns whether objects that the local view no longer needs may be deleted. Must precede every deletion.
+/// Returns the stores from which to delete the objects that the local view no longer needs. Must precede every
+/// deletion. Returns `None` on failure and during a backup.
 ///
 /// Archives the view and advances the store's GC watermark, so that neither a restore nor a node runs on older
-/// metadata. Returns false on failure and during a backup.
-pub async fn note_reached(log: &dyn Log, store: &Store) -> bool {
-    let Some(reached) = log.reached() else { return false };
-    if let Err(why) = log.archive(reached.index).await {
-        tracing::debug!(%why, "deferring deletion");
-        return false;
+/// metadata. The main store is pinned to a server whose archive has the view, because a replica that is promoted
+/// without it still needs the objects.
+#[doc(hidden)]
+pub async fn prepare_deletion(log: &dyn Log, stores: &Stores) -> Option<Stores> {
+    let reached = log.reached()?;
+    match advance_watermark(log, &stores.main, reached).await {
+        Ok(_) if log.view().is_pinned() => None,
+        Ok(main) => Some(stores.with_main(main)),
+        Err(why) => {
+            tracing::debug!(%why, "deferring deletion");
+            None
+        }
     }
-    if let Err(why) = store.note_reached(reached).await {
-        tracing::debug!(%why, "failed to write the GC watermark; deferring deletion");
-        return false;
-    }
-    !log.view().is_pinned()
+}
+
+async fn advance_watermark(log: &dyn Log, store: &Store, reached: LogPoint) -> Result<Store, BoxError> {
+    log.archive(reached.index).await?;
+    let store = store.pinned().await?;
+    log.confirm_archived(reached.index).await?;
+    store.note_reached(reached).await?;
+    Ok(store)
 }
 
 /// Runs `operation`, and cancels it if the quorum is found to be lost after `grace`. It may still take effect.

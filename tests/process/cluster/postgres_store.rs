@@ -108,6 +108,43 @@ fn objects_behave_alike_directly_and_through_pgbouncer() {
 }
 
 #[test]
+fn a_pinned_store_changes_nothing_on_another_server() {
+    run(async {
+        let server = Postgres::start().await?;
+        let pooler = PgBouncer::start(&server).await?;
+        let mut stores = Vec::new();
+        for url in [server.url("direct"), url_at(pooler.port(), "pooled")] {
+            let store = open(&url)?;
+            let pinned = store.pinned().await?;
+            for key in ["kept", "deleted"] {
+                create(&pinned, key, "x").await?;
+            }
+            ensure!(create(&pinned, "kept", "y").await?.is_some(), "a conflict is no change of server");
+            pinned.delete_objects(&["deleted".into(), "absent".into()]).await?;
+            stores.push((store, pinned));
+        }
+
+        server.replace_with(&server.copy().await?).await?;
+        let keys = ["deleted", "kept", "refused"].map(Path::from);
+        for (store, pinned) in stores {
+            eventually("the new server", || async { Ok(store.read_object(&keys[1]).await?) }).await?;
+            expect_failure(&pinned, &["failed over"]).await?;
+            for key in &keys {
+                let error =
+                    pinned.delete_objects(std::slice::from_ref(key)).await.err().context("deleted")?;
+                ensure!(error.to_string().contains("failed over"), "{error}");
+            }
+            ensure!(store.missing_in_database(&keys).await? == [keys[0].clone(), keys[2].clone()]);
+
+            let repinned = store.pinned_to_known_server().await?;
+            repinned.delete_objects(&keys).await?;
+            ensure!(store.missing_in_database(&keys).await? == keys);
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn listings_are_paged_and_end_at_segments() {
     run(async {
         let server = Postgres::start().await?;

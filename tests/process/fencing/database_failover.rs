@@ -5,6 +5,7 @@ use headwater_harness::node::Ended;
 use headwater_harness::postgres::{self, Postgres};
 use headwater_harness::wait::WAIT_TIMEOUT;
 use headwater_harness::{Cluster, cluster, eventually, run};
+use std::time::Duration;
 
 /// Where the replica stops, these streams are open, released, never opened and not created yet.
 const STREAMS: [&str; 4] = ["/open", "/released", "/unopened", "/new"];
@@ -72,12 +73,6 @@ impl Failover {
         append(&cluster, "/released", "kept;").await?;
         node.terminate().await?;
         node.start().await?;
-        // A recovery ends by advancing the GC watermark. If only that survived the failover, a restore would refuse.
-        eventually("the recovery of the first session", || async {
-            ensure!(node.log_since_start().contains("recovered a session"));
-            Ok(())
-        })
-        .await?;
         cluster.client().create(node.url("/open")).await?;
         append(&cluster, "/open", "kept;").await?;
         cluster.client().create(node.url("/unopened")).await?;
@@ -169,5 +164,47 @@ fn a_lossless_failover_keeps_every_offset() {
         node.wipe()?;
         node.start().await?;
         failover.expect_reads([200; 4]).await
+    });
+}
+
+#[test]
+fn a_node_stops_although_a_proxy_keeps_its_connections_to_the_former_primary() {
+    /// Well below the timeout of a listing, for which the node must not wait.
+    const STOP_TIMEOUT: Duration = Duration::from_secs(40);
+    /// After this long, the node's periodic look at its archive is among them.
+    const BLOCKED_LISTINGS: &str = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' \
+        AND query LIKE '%ORDER BY key%' AND query_start < now() - interval '3 s'";
+
+    run(async {
+        let primary = Postgres::start().await?;
+        let proxy = primary.proxy().await?;
+        let cluster = cluster!().nodes(1).each(primary.as_store("main")).prepare().await?;
+        let node = cluster.node(1);
+        node.configure(|it| it.store = postgres::url_at(proxy.port(), "main"));
+        node.start().await?;
+        let replica = primary.standby().await?;
+        replica.disconnect().await?;
+        cluster.client().create(node.url("/lost")).await?;
+
+        // The node looks for the end of its archive, and gets no response.
+        let silence = primary.sql("BEGIN; LOCK TABLE main; SELECT pg_sleep(600)");
+        let fail_over = async {
+            eventually("a blocked listing", || async {
+                ensure!(primary.sql(BLOCKED_LISTINGS).await? != "0");
+                Ok(())
+            })
+            .await?;
+            replica.promote().await?;
+            proxy.retarget(replica.port());
+            node.wait_exit(STOP_TIMEOUT).await
+        };
+        let ended = tokio::select! {
+            result = silence => anyhow::bail!("the lock was released: {result:?}"),
+            ended = fail_over => ended?,
+        };
+
+        ensure!(ended == Ended::Code(1), "{ended:?}");
+        ensure!(node.log_since_start().contains("older copy"), "{}", node.last_lines(10));
+        Ok(())
     });
 }

@@ -63,6 +63,8 @@ pub async fn create(
     progress: Progress<'_>,
 ) -> Result<Summary> {
     let source = &sources.main;
+    // A promoted replica may lack the objects on which the commit and the pruning rest.
+    let destination = &destination.pinned().await.context("cannot use the destination")?;
     let renewals = async {
         loop {
             source.env().clock.sleep(RENEW_INTERVAL).await;

@@ -60,6 +60,12 @@ pub struct Restored {
 }
 
 impl Successor {
+    /// Ties a restore that is planned from now on to the current database server.
+    pub async fn pinned(self) -> Result<Successor> {
+        let stores = self.stores.with_main(self.stores.main.pinned().await?);
+        Ok(Successor { stores, ..self })
+    }
+
     /// Reads the archive, unless `may_take_over` and a predecessor responds. Changes nothing.
     pub fn find_predecessor<'a>(
         &'a self,
@@ -125,7 +131,7 @@ impl Successor {
         generation: Generation,
         address: Option<String>,
     ) -> Result<Predecessor> {
-        let archive = self.archive(generation);
+        let archive = self.archive(self.store(), generation);
         let responds = pin!(self.responds(generation, address));
         let load = pin!(async { archive.load().await.map(|loaded| loaded.state).map_err(with_remedy) });
         let state = match select(responds, load).await {
@@ -148,7 +154,7 @@ impl Successor {
 
     async fn responds(&self, generation: Generation, address: Option<String>) -> Result<bool> {
         let Some(address) = address else { return Ok(false) };
-        if self.archive(generation).is_superseded().await? {
+        if self.archive(self.store(), generation).is_superseded().await? {
             return Ok(false);
         }
         let probe = probe_peer(&self.env, ClusterId(generation.cluster), &self.options.secret, &address);
@@ -215,10 +221,11 @@ impl Successor {
         progress: Progress<'_>,
     ) -> Result<(DataDir, Restored)> {
         let clock = &self.env.clock;
-        let record = leftovers::record(self.store(), next);
+        let store = restore.store.clone();
+        let record = leftovers::record(&store, next);
         let mut leases_end = Duration::ZERO;
         if let Some(generation) = self.previous {
-            let archive = self.archive(generation);
+            let archive = self.archive(&store, generation);
             try_join(record, archive.supersede()).await?;
             headwater_env::fail_point!("start.superseded");
             leases_end = clock.monotonic() + SURVIVOR_GRACE;
@@ -233,14 +240,14 @@ impl Successor {
         let highest = highest_epoch(&restore.state, self.options.node);
         let streams = restore.state.totals().total();
         let state = restore.state.into_restored(self.options.node);
-        let dir = write_generation(self.store(), next, state, dir, progress).await?;
+        let dir = write_generation(&store, next, state, dir, progress).await?;
 
         // Before the claim, because the new generation does not show that there was a session.
         if had_live_session {
             progress("waiting until the previous process can no longer serve reads");
             self.env.timeout_at(leases_end, self.wait_for_standby(&processes)).await;
         }
-        self.store().claim_generation(next).await?;
+        store.claim_generation(next).await?;
         Ok((dir, Restored { generation: next, highest, had_live_session, streams }))
     }
 
@@ -256,8 +263,8 @@ impl Successor {
     }
 
     /// A container's directory for temporary files may be in memory, or read-only.
-    fn archive(&self, generation: Generation) -> Archive {
-        archive_of(self.store(), generation).with_scratch(self.options.data.clone())
+    fn archive(&self, store: &Store, generation: Generation) -> Archive {
+        archive_of(store, generation).with_scratch(self.options.data.clone())
     }
 }
 

@@ -38,6 +38,8 @@ pub async fn delete_leftovers(store: &Store) -> Result<()> {
 }
 
 pub(super) async fn delete(store: &Store, attempt: Generation) -> Result<()> {
+    // A promoted replica may lack the claim, and then still needs the archive that it has replaced.
+    let store = &store.pinned().await?;
     let Some(winner) = store.generation_at(attempt.number).await? else { return Ok(()) };
     if winner != attempt {
         archive_of(store, attempt).clear_unused().await?;

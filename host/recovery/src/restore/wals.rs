@@ -9,7 +9,7 @@ use crate::scan::wal_stores::WalStores;
 use anyhow::{Context, Result, ensure};
 use headwater_env::Env;
 use headwater_metadata::version::{V17, V20};
-use headwater_metadata::{Session, State, WalSeq};
+use headwater_metadata::{Session, State, WalSeq, WalServer};
 use headwater_node_archive::{Archive, Extended};
 use headwater_store::Store;
 use headwater_store::internal::Stores;
@@ -187,7 +187,8 @@ impl Wals {
             Ok(store) => store,
             Err(cause) => return Ok(Some(cause.to_owned())),
         };
-        let Some(log) = wal.seal(store, by).await? else {
+        let ends_at_gap = self.may_have_gone_back(wal, store, state).await?;
+        let Some(log) = wal.seal(store, by, ends_at_gap).await? else {
             if wal.is_live {
                 unarchived.note_unknown_loss();
             }
@@ -199,6 +200,23 @@ impl Wals {
             wal.scan(store, &log, |group| is_intact &= unarchived.push(wal.session, group)).await?;
         }
         Ok((!is_intact).then(|| wal.damage("changes to the metadata may be lost").to_string()))
+    }
+
+    /// Whether a WAL is in a main store that a failover may have shortened. The session's retries have then landed
+    /// after a gap, which must not pass for damage to the records before it.
+    async fn may_have_gone_back(&self, wal: &PendingWal, store: &Store, state: &State) -> Result<bool> {
+        if wal.location.is_some() {
+            return Ok(false);
+        }
+        let Some(server) = store.wal_server().await? else { return Ok(false) };
+
+        // The same timeline rules out a promotion. Earlier versions record no server, and start no new lineages.
+        let is_same_history = |written: WalServer| {
+            written == server || (written.timeline.is_some() && written.timeline == server.timeline)
+        };
+        let is_vouched_for =
+            state.version() < V17 || state.wal_server(wal.session).is_some_and(is_same_history);
+        Ok(self.is_older_copy || !is_vouched_for)
     }
 
     /// Commits the WALs that are not lost, and starts new offset lineages at the resulting ends. Returns the

@@ -6,7 +6,7 @@ use futures_util::TryStreamExt;
 use headwater_metadata::{NodeId, Session, State, StreamEpoch, StreamId, View, WalFormat, WalSeq, WalStore};
 use headwater_node_stream::recover::offline::{TailReplay, WalTail};
 use headwater_store::recover::{Replayed, try_replay};
-use headwater_store::wal::seal::{SealedLog, is_lost, seal};
+use headwater_store::wal::seal::{SealedLog, Sealer, is_lost};
 use headwater_store::wal::{peek, reaches};
 use headwater_store::{Kind, Store, layout};
 use std::collections::BTreeSet;
@@ -105,11 +105,12 @@ impl PendingWal {
     }
 
     /// Seals the WAL. Returns `None` if it is missing. The loss of a directory fences its writer too.
-    pub async fn seal(&self, store: &Store, by: Session) -> Result<Option<SealedLog>> {
+    pub async fn seal(&self, store: &Store, by: Session, ends_at_gap: bool) -> Result<Option<SealedLog>> {
         if self.is_absent(store).await? || is_lost(store, self.session, self.format).await? {
             return Ok(None);
         }
-        let sealing = seal(store, self.session, self.nonce, self.format, self.trim, by);
+        let sealer = Sealer::new(store, self.session, self.nonce, self.format, self.trim);
+        let sealing = sealer.ending_at_gap(ends_at_gap).seal(by);
         let sealed = store.env().timeout(TIMEOUT, sealing).await;
         let timed_out =
             || format!("timed out sealing the WAL of session {}; rerun the restore", self.session);

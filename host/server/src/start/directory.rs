@@ -177,6 +177,7 @@ impl Preparation<'_> {
             Decision::Bootstrap => Plan::Bootstrap,
             Decision::Join(cluster) => Plan::Join(cluster),
             Decision::TakeOverOrRestore | Decision::Restore => {
+                let successor = successor.pinned().await?;
                 let may_take_over = decision == Decision::TakeOverOrRestore && self.history.vacancy.is_none();
                 match successor.find_predecessor(may_take_over, &progress).await? {
                     Predecessor::Running(cluster) => Plan::TakeOver(cluster),

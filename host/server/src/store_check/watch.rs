@@ -1,14 +1,14 @@
 //! Detects that a store goes back in time while the node runs, as a database does in a failover to an
 //! asynchronous replica.
 //!
-//! Each round looks for what was newest one round earlier. Later writes succeed on the older state, so the newest
-//! object proves nothing.
+//! In a WAL, each round looks for what was newest one round earlier. Later writes succeed on the older state, so the
+//! newest group proves nothing. The archive is never continued after a loss, so its end does.
 
 use super::position::{self, ArchiveEnd};
 use crate::Components;
 use headwater_metadata::version::V17;
 use headwater_metadata::{Command, Session, WalFormat, WalSeq, WalServer};
-use headwater_node_archive::Archive;
+use headwater_node_archive::{Archive, Archiver};
 use headwater_node_stream::Streams;
 use headwater_store::{StoreError, wal};
 use std::collections::BTreeSet;
@@ -22,10 +22,19 @@ const PROMPT_RESPONSE: Duration = Duration::from_millis(100);
 const ARCHIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Resolves once a store is confirmed to have lost what was durable in it.
-pub async fn loss(parts: &Components, streams: &Streams) -> StoreError {
+pub async fn loss(parts: &Components, archiver: &Archiver, streams: &Streams) -> StoreError {
     tokio::select! {
         biased;
         error = wal_loss(parts, streams) => error,
+        error = main_store_loss(parts, archiver) => error,
+    }
+}
+
+/// The part of [`loss`] that needs no session.
+pub async fn main_store_loss(parts: &Components, archiver: &Archiver) -> StoreError {
+    tokio::select! {
+        biased;
+        evidence = archiver.loss() => super::outdated(&evidence),
         error = archive_loss(parts) => error,
     }
 }
@@ -152,10 +161,9 @@ async fn archive_loss(parts: &Components) -> StoreError {
         return pending().await;
     }
     let archive = Archive::new(&parts.stores.main, parts.metadata.status().cluster);
-    let mut newest = parts.metadata.archived();
     loop {
         parts.env.clock.sleep(ARCHIVE_INTERVAL).await;
-        let archived = std::mem::replace(&mut newest, parts.metadata.archived());
+        let archived = parts.metadata.archived();
         match position::find_end(&parts.env, &archive, archived).await {
             Ok(ArchiveEnd::Early(found)) => {
                 return super::outdated(&format!(

@@ -167,7 +167,7 @@ async fn an_erasure_waits_for_a_copy_that_arrives_after_the_trim() {
     append(&wal, 0).await.unwrap();
     let end = cut_wal(&wal).await.unwrap();
     wal.delete_below(end).await;
-    assert!(is_wal_erased(&wal, end).await);
+    assert!(is_wal_erased(&wal, &bucket.store, end).await);
     bucket.store.env().clock.sleep(Duration::from_secs(5)).await;
     assert_eq!(bucket.wal_objects().await, [0; 0]);
 }

@@ -1,5 +1,6 @@
 //! Classifies a failure of PostgreSQL, PgBouncer or the connection, and finds its remedy.
 
+use crate::database::server_changed;
 use crate::diagnosis::causes;
 use crate::failure::{Cause, Reason};
 use std::fmt::Display;
@@ -77,6 +78,10 @@ pub(super) enum Error {
     Standby,
     #[error("the server is a former primary, on an earlier timeline than one that this process has used")]
     FormerPrimary,
+    #[error("another server has taken the place of the one that was running the statement")]
+    Replaced,
+    #[error("the server is not the one to which the statement is pinned")]
+    NotPinnedServer,
     #[error("commits are not durable: {0}")]
     NotDurable(String),
     #[error("{0}")]
@@ -112,13 +117,17 @@ impl Error {
             Error::Standby => (Cause::Other, Some(PRIMARY_REMEDY)),
             Error::FormerPrimary => (Cause::Other, Some("make the store URL lead to the promoted server")),
             Error::NotDurable(_) => (Cause::NotDurable, None),
-            Error::Other(_) => (Cause::Other, None),
+            Error::Replaced | Error::NotPinnedServer | Error::Other(_) => (Cause::Other, None),
         };
         Reason { cause, message: self.to_string(), remedy }
     }
 
     /// The error of a request to `database`. Its source is a [`Reason`].
     pub(super) fn at(&self, database: &dyn Display) -> object_store::Error {
+        if matches!(self, Error::NotPinnedServer) {
+            return server_changed();
+        }
+
         let mut reason = self.reason();
         reason.message = format!("{database}: {}", reason.message).replace(char::is_control, " ");
         let is_denied =

@@ -4,8 +4,9 @@
 
 use super::connection::{Connection, Parameters};
 use super::error::Error;
-use super::primary::{self, Primary, STARTED, Server};
+use super::primary::{self, Connected, Primary, STARTED};
 use super::settings::Settings;
+use crate::database::Server;
 use headwater_env::Env;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -36,6 +37,7 @@ pub(super) enum Lane {
 
 struct Pooled {
     connection: Connection,
+    server: Server,
     generation: u64,
     expires: Duration,
 }
@@ -74,14 +76,19 @@ impl Pool {
         let pooled = match slots.take_idle(primary.generation(), now()) {
             Some(pooled) => pooled,
             None => {
-                let (connection, generation) = Box::pin(primary.connect()).await?;
-                Pooled { connection, generation, expires: now() + MAX_AGE }
+                let Connected { connection, server, generation } = Box::pin(primary.connect()).await?;
+                Pooled { connection, server, generation, expires: now() + MAX_AGE }
             }
         };
 
         let mut lease = Lease { primary, slots, deadline: now() + GRACE, sent, busy: None };
         let (pooled, _) = lease.busy.insert((pooled, permit));
-        let rows = pooled.connection.query(statement, parameters).await;
+        let rows = tokio::select! {
+            biased;
+            rows = pooled.connection.query(statement, parameters) => rows,
+            // A proxy can keep a connection to a silent server open, and the timeout of a listing is a minute.
+            () = primary.replaced(pooled.server) => Err(Error::Replaced),
+        };
 
         // After an error the connection is closed: it may lead to a server that is no longer the primary.
         if let (Some((pooled, _permit)), Ok(rows)) = (lease.busy.take(), &rows)
@@ -104,14 +111,12 @@ impl Pool {
         }
     }
 
-    /// The server that runs statements now. Behind a pooler, that can change while a connection stays.
+    /// The server that runs statements now.
     pub(super) async fn server(&self) -> Result<Server, Error> {
         for _ in 0..2 {
             let rows = self.query(Lane::Other, &format!("SELECT {STARTED}"), &[], 0).await?;
-            let started: i64 = primary::only(rows)?.try_get(0)?;
-            match self.primary.server().filter(|known| known.started == started) {
-                Some(server) => return Ok(server),
-                None => self.primary.reconnect(),
+            if let Some(server) = self.primary.observe(primary::only(rows)?.try_get(0)?) {
+                return Ok(server);
             }
         }
         Err(Error::Other("statements reach more than one server; connect only to the primary".into()))

@@ -7,10 +7,11 @@ use super::connection::Connection;
 use super::error::Error;
 use super::settings::Settings;
 use super::warnings::Warnings;
+use crate::database::Server;
 use headwater_env::Env;
-use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use tokio::sync::watch;
 use tokio_postgres::Row;
 
 pub(super) const STARTED: &str = "(extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint";
@@ -22,26 +23,24 @@ const TORN_PAGES: &str = "full_page_writes is off, so a power failure can corrup
 const HIDDEN_WARNINGS: &str =
     "client_min_messages hides the server's warnings; set it to warning for this user";
 
-/// One run of a server process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Server {
-    /// When it started, in Unix microseconds.
-    pub started: i64,
-    /// The identifier that a primary shares with its standbys, and the timeline, which each promotion raises.
-    pub timeline: Option<(i64, u32)>,
-}
-
 impl Server {
     fn precedes(self, other: Server) -> bool {
         self.timeline.zip(other.timeline).is_some_and(|(own, other)| own.0 == other.0 && own.1 < other.1)
     }
 }
 
+/// A connection, and where it led when it was opened.
+pub(super) struct Connected {
+    pub connection: Connection,
+    pub server: Server,
+    pub generation: u64,
+}
+
 pub(super) struct Primary {
     pub settings: Arc<Settings>,
     pub env: Env,
     pub warnings: Arc<Warnings>,
-    server: Mutex<Option<Server>>,
+    server: watch::Sender<Option<Server>>,
     generation: AtomicU64,
     /// The endpoint to try first.
     first: AtomicUsize,
@@ -54,7 +53,7 @@ impl Primary {
             settings: Arc::new(settings),
             warnings: Arc::new(Warnings::new(env.clone())),
             env,
-            server: Mutex::default(),
+            server: watch::Sender::default(),
             generation: AtomicU64::new(0),
             first: AtomicUsize::new(0),
             is_login_rejected: AtomicBool::new(false),
@@ -63,7 +62,22 @@ impl Primary {
 
     /// The server of the latest connection.
     pub(super) fn server(&self) -> Option<Server> {
-        *self.server.lock()
+        *self.server.borrow()
+    }
+
+    /// Resolves once a connection has reached another server than this one.
+    pub(super) async fn replaced(&self, server: Server) {
+        // The sender lives in `self`, so this cannot fail.
+        let _ = self.server.subscribe().wait_for(|current| *current != Some(server)).await;
+    }
+
+    /// Takes note of the server that has run a statement. Behind a pooler, that can change while a connection stays.
+    pub(super) fn observe(&self, started: i64) -> Option<Server> {
+        let known = self.server().filter(|known| known.started == started);
+        if known.is_none() {
+            self.reconnect();
+        }
+        known
     }
 
     pub(super) fn generation(&self) -> u64 {
@@ -85,8 +99,8 @@ impl Primary {
         self.is_login_rejected.load(Relaxed)
     }
 
-    /// Returns a connection to the primary, and its generation.
-    pub(super) async fn connect(&self) -> Result<(Connection, u64), Error> {
+    /// Connects to the primary.
+    pub(super) async fn connect(&self) -> Result<Connected, Error> {
         let first = self.first.load(Relaxed);
         let count = self.settings.endpoints.len();
         let mut errors = Vec::new();
@@ -108,7 +122,7 @@ impl Primary {
         Err(error)
     }
 
-    async fn connect_to(&self, endpoint: usize) -> Result<(Connection, u64), Error> {
+    async fn connect_to(&self, endpoint: usize) -> Result<Connected, Error> {
         let mut connection =
             Connection::open(&self.env, &self.settings, endpoint, self.warnings.clone()).await?;
         let select = format!(
@@ -133,21 +147,27 @@ impl Primary {
         if row.try_get::<_, bool>(4)? {
             self.warnings.add(HIDDEN_WARNINGS);
         }
-        Ok((connection, generation))
+        Ok(Connected { connection, server, generation })
     }
 
     /// Returns the generation of a connection to `server`.
     fn adopt(&self, server: Server) -> Result<u64, Error> {
-        let mut current = self.server.lock();
-        if current.is_some_and(|current| server.precedes(current)) {
-            return Err(Error::FormerPrimary);
-        }
-        if current.replace(server).is_some_and(|former| former != server) {
-            let timeline = server.timeline.map(|(_, timeline)| timeline);
-            tracing::warn!(timeline, "{} was restarted or has failed over", self.settings);
-            self.reconnect();
-        }
-        Ok(self.generation())
+        let mut generation = Err(Error::FormerPrimary);
+        self.server.send_if_modified(|current| {
+            if current.is_some_and(|current| server.precedes(current)) {
+                return false;
+            }
+
+            let is_replacement = current.replace(server).is_some_and(|former| former != server);
+            if is_replacement {
+                let timeline = server.timeline.map(|(_, timeline)| timeline);
+                tracing::warn!(timeline, "{} was restarted or has failed over", self.settings);
+                self.reconnect();
+            }
+            generation = Ok(self.generation());
+            is_replacement
+        });
+        generation
     }
 }
 

@@ -3,12 +3,15 @@
 use super::connection::Parameters;
 use super::error::Error;
 use super::pool::{Lane, Pool};
+use super::primary::STARTED;
 use super::settings::Settings;
 use super::vacuum::Vacuum;
+use crate::database::Server;
 use bytes::{Bytes, BytesMut};
 use headwater_env::Env;
 use object_store::PutPayload;
 use object_store::path::Path;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio_postgres::Row;
@@ -94,6 +97,7 @@ impl Table {
         key: &Path,
         contents: &PutPayload,
         overwrite: bool,
+        pin: Option<Server>,
     ) -> Result<bool, Error> {
         if !self.was_seen.load(Relaxed) {
             self.create().await?;
@@ -102,11 +106,12 @@ impl Table {
         let name = self.name();
         let is_logged = self.is_logged();
         let has_fsync = if self.settings().allows_fsync_off { "true" } else { HAS_FSYNC };
+        let is_pinned_server = runs_on(pin);
         let action = if overwrite { "UPDATE SET contents = excluded.contents" } else { "NOTHING" };
         // The settings can change at any time, so each write checks them.
         let insert = format!(
             "INSERT INTO {name} (key, contents) SELECT $1, $2 WHERE {SYNCHRONOUS} AND {has_fsync} AND {is_logged} \
-             ON CONFLICT (key) DO {action} RETURNING true"
+             AND {is_pinned_server} ON CONFLICT (key) DO {action} RETURNING true"
         );
 
         let key: &str = key.as_ref();
@@ -119,13 +124,25 @@ impl Table {
         let cause = format!(
             "SELECT CASE WHEN NOT {has_fsync} THEN 'fsync is off; turn it on, or add allow_fsync_off=true to the \
              store URL if the storage is durable without it' \
-             WHEN NOT {is_logged} THEN 'the table is unlogged; run ALTER TABLE {name} SET LOGGED' END"
+             WHEN NOT {is_logged} THEN 'the table is unlogged; run ALTER TABLE {name} SET LOGGED' END, {STARTED}"
         );
         let rows = self.query(lane, &cause, &[]).await?;
-        match rows.first().map(|row| row.try_get::<_, Option<&str>>(0)).transpose()?.flatten() {
+        let Some(row) = rows.first() else { return Ok(false) };
+        self.check_server(row.try_get(1)?, pin)?;
+
+        match row.try_get::<_, Option<&str>>(0)? {
             Some(cause) => Err(Error::NotDurable(cause.to_owned())),
             None => Ok(false),
         }
+    }
+
+    /// Fails if the server that has run a statement is not the pinned one.
+    fn check_server(&self, started: i64, pin: Option<Server>) -> Result<(), Error> {
+        self.pool.primary.observe(started);
+        if pin.is_some_and(|pin| pin.started != started) {
+            return Err(Error::NotPinnedServer);
+        }
+        Ok(())
     }
 
     /// Locking the row makes a commit, which waits for all earlier ones to be replicated.
@@ -139,7 +156,7 @@ impl Table {
     pub(super) async fn read(&self, key: &Path, start: i32, len: i32) -> Result<Option<(u64, Bytes)>, Error> {
         let select = format!(
             "SELECT pg_is_in_recovery(), length(contents), substring(contents FROM \
-             CASE WHEN $2 < 0 THEN greatest(length(contents) + $2, 0) ELSE $2 END + 1 FOR $3) \
+             CASE WHEN $2 < 0 THEN greatest(length(contents) + $2, 0) ELSE $2 END + 1 FOR $3), {STARTED} \
              FROM (SELECT) AS one LEFT JOIN {} ON key = $1",
             self.name()
         );
@@ -152,6 +169,8 @@ impl Table {
             self.pool.primary.reconnect();
             return Err(Error::Standby);
         }
+        self.pool.primary.observe(row.try_get(3)?);
+
         let Some(size) = row.try_get::<_, Option<i32>>(1)? else { return Ok(None) };
         Ok(Some((size.unsigned_abs().into(), Bytes::copy_from_slice(row.try_get(2)?))))
     }
@@ -169,14 +188,42 @@ impl Table {
             .collect()
     }
 
-    pub(super) async fn delete(&self, keys: &[Path]) -> Result<(), Error> {
-        let delete = format!("DELETE FROM {} WHERE key = ANY($1) RETURNING length(contents)", self.name());
+    /// Returns those of the keys that have no row.
+    pub(super) async fn missing(&self, keys: &[Path]) -> Result<Vec<Path>, Error> {
+        let select = format!("SELECT key FROM {} WHERE key = ANY($1)", self.name());
+        let wanted: Vec<&str> = keys.iter().map(Path::as_ref).collect();
+        let rows = self.query(Lane::Other, &select, &[(&wanted, Type::TEXT_ARRAY)]).await?;
+
+        let found: BTreeSet<&str> = rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?;
+        Ok(keys.iter().filter(|key| !found.contains(key.as_ref())).cloned().collect())
+    }
+
+    pub(super) async fn delete(&self, keys: &[Path], pin: Option<Server>) -> Result<(), Error> {
+        // A delete on another server must not pass for one of objects that were gone already.
+        let delete = format!(
+            "WITH deleted AS (DELETE FROM {} WHERE key = ANY($1) AND {} RETURNING length(contents) AS size) \
+             SELECT {STARTED}, array(SELECT size FROM deleted)",
+            self.name(),
+            runs_on(pin)
+        );
         let keys: Vec<&str> = keys.iter().map(Path::as_ref).collect();
         let rows = self.query(Lane::Bulk, &delete, &[(&keys, Type::TEXT_ARRAY)]).await;
-        for row in rows.inspect_err(|error| self.pool.report_refusal("delete objects", error))? {
-            self.vacuum.record_delete(row.try_get::<_, i32>(0)?.unsigned_abs().into());
+        let rows = rows.inspect_err(|error| self.pool.report_refusal("delete objects", error))?;
+        let Some(row) = rows.first() else { return Ok(()) };
+        self.check_server(row.try_get(0)?, pin)?;
+
+        for size in row.try_get::<_, Vec<i32>>(1)? {
+            self.vacuum.record_delete(size.unsigned_abs().into());
         }
         Ok(())
+    }
+}
+
+/// The condition under which a statement takes effect.
+fn runs_on(pin: Option<Server>) -> String {
+    match pin {
+        Some(server) => format!("{STARTED} = {}", server.started),
+        None => "true".to_owned(),
     }
 }
 

@@ -6,8 +6,6 @@
 use super::{folder, format};
 use crate::create::Created;
 use crate::header::Version;
-use crate::request::request_timeout;
-use crate::stats::Method;
 use crate::{Store, StoreError, layout};
 use headwater_metadata::{Session, WalFormat, WalSeq, WalServer};
 use std::ops::Range;
@@ -36,14 +34,7 @@ impl Store {
 
     /// The server that a database runs on now. `None` for other stores.
     pub async fn wal_server(&self) -> Result<Option<WalServer>, StoreError> {
-        let Some(database) = self.backend().database() else { return Ok(None) };
-        let identify = || async {
-            let server = self.env().timeout(request_timeout(0), Box::pin(database.server())).await;
-            let server =
-                server.ok_or_else(|| self.timed_out(Method::Get, || "request timed out".to_owned()))?;
-            server.map_err(|error| self.classify_foreground(Method::Get, error))
-        };
-        let server = self.retry(identify).await.map_err(|reason| reason.failed("identify its server"))?;
+        let server = self.database_server().await?;
         Ok(server.map(|it| WalServer::new(it.started, it.timeline.map(|(_, timeline)| timeline))))
     }
 

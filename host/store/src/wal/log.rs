@@ -1,6 +1,7 @@
 //! The interface between the flusher and the two WAL backends, `objects` and `folder`.
 
 use super::WalError;
+use crate::Store;
 use bytes::Bytes;
 use headwater_env::BoxFuture;
 use headwater_env::serial::WaitMode;
@@ -16,8 +17,8 @@ pub(super) trait Log: Send + Sync + 'static {
     /// Starts a new check that the WAL is unsealed. Returns `None` if only a write can tell.
     fn check(&self) -> Option<BoxFuture<'_, Result<(), WalError>>>;
 
-    /// Deletes committed groups before `below`. Returns false if some remain.
-    fn delete(&self, from: WalSeq, below: WalSeq) -> BoxFuture<'_, bool>;
+    /// Deletes committed groups before `below`, through a handle to the WAL's store. Returns false if some remain.
+    fn delete<'a>(&'a self, store: &'a Store, from: WalSeq, below: WalSeq) -> BoxFuture<'a, bool>;
 
     /// Makes later groups share no file with earlier ones. Must not run concurrently with [`Log::delete`].
     fn cut(&self) -> BoxFuture<'_, io::Result<()>> {
@@ -25,7 +26,7 @@ pub(super) trait Log: Send + Sync + 'static {
     }
 
     /// Deletes what has reappeared below a deleted trim point. Returns false if some may remain.
-    fn delete_strays(&self, _below: WalSeq) -> BoxFuture<'_, bool> {
+    fn delete_strays<'a>(&'a self, _store: &'a Store, _below: WalSeq) -> BoxFuture<'a, bool> {
         Box::pin(async { true })
     }
 

@@ -54,25 +54,25 @@ impl ObjectLog {
         }
     }
 
-    async fn delete_range(&self, from: WalSeq, below: WalSeq) -> bool {
+    async fn delete_range(&self, store: &Store, from: WalSeq, below: WalSeq) -> bool {
         // The anchor is deleted with the next trim.
-        let kept = u64::from(self.store.keeps_anchors());
+        let kept = u64::from(store.keeps_anchors());
         let numbers: Vec<u64> = (from.0.saturating_sub(kept)..below.0.saturating_sub(kept)).collect();
-        self.delete_groups(&numbers).await
+        self.delete_groups(store, &numbers).await
     }
 
-    async fn delete_listed(&self, below: WalSeq) -> bool {
-        self.store.wait_for_copies().await;
-        let Ok(listed) = self.store.list(layout::wal_of(self.session)).await else { return false };
-        let below = below.0.saturating_sub(self.store.keeps_anchors().into());
+    async fn delete_listed(&self, store: &Store, below: WalSeq) -> bool {
+        store.wait_for_copies().await;
+        let Ok(listed) = store.list(layout::wal_of(self.session)).await else { return false };
+        let below = below.0.saturating_sub(store.keeps_anchors().into());
         let numbers = listed.iter().filter_map(layout::parse_wal).map(|(_, seq)| seq.0);
-        self.delete_groups(&Vec::from_iter(numbers.filter(|seq| *seq < below))).await
+        self.delete_groups(store, &Vec::from_iter(numbers.filter(|seq| *seq < below))).await
     }
 
-    async fn delete_groups(&self, numbers: &[u64]) -> bool {
+    async fn delete_groups(&self, store: &Store, numbers: &[u64]) -> bool {
         for chunk in numbers.chunks(500) {
             let paths = chunk.iter().map(|seq| layout::wal(self.session, WalSeq(*seq))).collect();
-            if let Err(failure) = self.store.delete_many(paths).await {
+            if let Err(failure) = store.delete_many(paths).await {
                 tracing::debug!(?failure, "failed to delete trimmed WAL objects; will retry");
                 return false;
             }
@@ -91,12 +91,12 @@ impl Log for ObjectLog {
         None
     }
 
-    fn delete(&self, from: WalSeq, below: WalSeq) -> BoxFuture<'_, bool> {
-        Box::pin(self.delete_range(from, below))
+    fn delete<'a>(&'a self, store: &'a Store, from: WalSeq, below: WalSeq) -> BoxFuture<'a, bool> {
+        Box::pin(self.delete_range(store, from, below))
     }
 
-    fn delete_strays(&self, below: WalSeq) -> BoxFuture<'_, bool> {
-        Box::pin(self.delete_listed(below))
+    fn delete_strays<'a>(&'a self, store: &'a Store, below: WalSeq) -> BoxFuture<'a, bool> {
+        Box::pin(self.delete_listed(store, below))
     }
 
     fn hedges(&self) -> u64 {

@@ -73,13 +73,20 @@ pub struct Sealer<'a> {
     scan: Scan<'a>,
     /// The first slot without records, once the scan has reached it.
     stop: Option<Slot>,
+    ends_at_gap: bool,
 }
 
 impl<'a> Sealer<'a> {
     /// Takes the arguments of [`seal`].
     pub fn new(store: &'a Store, session: Session, nonce: u128, form: WalFormat, from: WalSeq) -> Self {
         let log = SealedLog { session, nonce, form, from, end: from };
-        Sealer { store, log, scan: Scan::new(store, session, from), stop: None }
+        Sealer { store, log, scan: Scan::new(store, session, from), stop: None, ends_at_gap: false }
+    }
+
+    /// Seals an object WAL at its first absent number, even if later objects show that it had one. For a database that
+    /// has gone back in time, where the writer's retries have landed after a gap.
+    pub fn ending_at_gap(self, ends_at_gap: bool) -> Self {
+        Sealer { ends_at_gap, ..self }
     }
 
     /// Returns the next group, as long as all are intact. No number before it is free, so it precedes any seal.
@@ -168,6 +175,9 @@ impl<'a> Sealer<'a> {
             };
             if matches!(slot.contents, Contents::Records(_)) {
                 continue;
+            }
+            if self.ends_at_gap {
+                return Ok(slot);
             }
 
             let mut durable = slot.durable;

@@ -50,6 +50,7 @@ pub(super) type Responder = oneshot::Sender<Result<WalSeq, WalError>>;
 /// State shared by the handle and the flusher.
 pub(super) struct Shared {
     pub log: Box<dyn Log>,
+    pub store: Store,
     pub clock: Arc<dyn Clock>,
     /// The format of later groups.
     pub version: Mutex<Version>,
@@ -96,6 +97,23 @@ impl Queue {
             Some(end) => Err(end.clone()),
             None if self.closing => Err(WalError::Shutdown),
             None => Ok(()),
+        }
+    }
+}
+
+/// The groups of a WAL below an applied trim point.
+pub struct TrimmedGroups {
+    shared: Arc<Shared>,
+    trim: WalSeq,
+}
+
+impl TrimmedGroups {
+    /// Deletes them through a handle to the WAL's store, which may be [pinned](Store::pinned).
+    pub async fn delete(self, store: &Store) {
+        let TrimmedGroups { shared, trim } = self;
+        let Ok(mut deleted) = shared.deleted.try_lock() else { return };
+        if *deleted < trim.0 && shared.log.delete(store, WalSeq(*deleted), trim).await {
+            *deleted = trim.0;
         }
     }
 }
@@ -152,6 +170,7 @@ impl Wal {
 
         let shared = Arc::new(Shared {
             log,
+            store: store.clone(),
             clock: store.env().clock.clone(),
             version: Mutex::new(Version::V1),
             session,
@@ -275,20 +294,19 @@ impl Wal {
     /// Forgets the objects below an *applied* trim point and returns a future that deletes them, to be run in
     /// the background. If it fails or another deletion is running, the next call catches up.
     pub fn delete_below(&self, trim: WalSeq) -> impl Future<Output = ()> + Send + use<> {
-        {
-            let mut ledger = self.shared.ledger.lock();
-            while ledger.front().is_some_and(|object| object.seq < trim) {
-                ledger.pop_front();
-            }
-        }
+        let trimmed = self.forget_below(trim);
+        let store = self.shared.store.clone();
+        async move { trimmed.delete(&store).await }
+    }
 
-        let shared = self.shared.clone();
-        async move {
-            let Ok(mut deleted) = shared.deleted.try_lock() else { return };
-            if *deleted < trim.0 && shared.log.delete(WalSeq(*deleted), trim).await {
-                *deleted = trim.0;
-            }
+    /// The first half of [`Wal::delete_below`], for callers that must prepare the deletion.
+    #[doc(hidden)]
+    pub fn forget_below(&self, trim: WalSeq) -> TrimmedGroups {
+        let mut ledger = self.shared.ledger.lock();
+        while ledger.front().is_some_and(|object| object.seq < trim) {
+            ledger.pop_front();
         }
+        TrimmedGroups { shared: self.shared.clone(), trim }
     }
 
     /// Waits for a running deletion, and skips later ones until the result is dropped.

@@ -18,7 +18,7 @@ mod replay;
 
 use crate::Inner;
 use crate::api::StreamError;
-use crate::log::note_reached;
+use crate::log::prepare_deletion;
 use crate::write::checkpoint::DecodeError;
 use batch::{Batch, CONCURRENT_BATCHES, PreparedBatch};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -139,15 +139,16 @@ impl Inner {
             );
         }
 
+        let is_in_main_store = view.wal_store(retired).is_none();
         let recovery = self.release_batches(retired, batches, replay.finish(), lease_end).await?;
         let view = self.log.view();
         // A concurrent recovery may have found a loss that this one did not see.
         if let Some(ended) = view.retired(retired).filter(|ended| view.keeps_log(ended)) {
             tracing::error!(session = %retired, streams = ended.lost.len(), "retaining the WAL until an operator accepts the data loss or deletes the damaged streams");
         } else if let FencedWal::Sealed(store, log) = fenced
-            && note_reached(&*self.log, &self.stores.main).await
+            && let Some(stores) = prepare_deletion(&*self.log, &self.stores).await
         {
-            delete_log(&store, &log).await;
+            delete_log(if is_in_main_store { &stores.main } else { &store }, &log).await;
         }
 
         count(&self.counters.recoveries);

@@ -5,6 +5,7 @@ use super::deleted;
 use super::live::Source;
 use super::relocate::{PAGE_SIZE, Packing, Unread};
 use crate::api::StreamError;
+use crate::log::prepare_deletion;
 use crate::{Inner, Streams};
 use futures_util::future::{join, join_all};
 use headwater_env::BoxFuture;
@@ -349,7 +350,10 @@ impl Inner {
         arrived.ok_or(EraseError::Timeout("waiting for uploads in flight"))?;
         loop {
             self.trim_wal().await;
-            if is_wal_erased(&self.wal, end).await && self.delete_orphans().await {
+            if let Some(stores) = prepare_deletion(&*self.log, &self.stores).await
+                && is_wal_erased(&self.wal, stores.wal(), end).await
+                && self.delete_orphans().await
+            {
                 return Ok(());
             }
             self.pause(deadline, "deleting the WAL and unused objects").await?;

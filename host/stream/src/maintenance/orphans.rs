@@ -6,7 +6,7 @@
 //! session has ended.
 
 use crate::Inner;
-use crate::log::note_reached;
+use crate::log::prepare_deletion;
 use headwater_env::add;
 use headwater_metadata::{Command, ObjectKey};
 use headwater_store::collect;
@@ -49,7 +49,7 @@ impl Inner {
     pub(crate) async fn orphan_loop(self: Arc<Self>) {
         let mut ended = self.ended.subscribe();
         // Advance the GC watermark now: older metadata does not know this session or its WAL.
-        note_reached(&*self.log, &self.stores.main).await;
+        prepare_deletion(&*self.log, &self.stores).await;
         loop {
             tokio::select! {
                 biased;
@@ -89,8 +89,8 @@ impl Inner {
         }
 
         self.env.blocking(move || view.verify_references()).await;
-        if note_reached(&*self.log, &self.stores.main).await {
-            let gone = collect::delete(&self.stores.main, &Vec::from_iter(candidates.iter().copied())).await;
+        if let Some(stores) = prepare_deletion(&*self.log, &self.stores).await {
+            let gone = collect::delete(&stores.main, &Vec::from_iter(candidates.iter().copied())).await;
             add(&self.counters.leftovers_deleted, gone.len() as u64);
             candidates.retain(|object| !gone.contains(object));
         }

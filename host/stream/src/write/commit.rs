@@ -7,7 +7,7 @@
 
 use crate::age::stores_times;
 use crate::api::StreamError;
-use crate::log::note_reached;
+use crate::log::prepare_deletion;
 use crate::open::{Ended, OpenStream, UncommittedRun};
 use crate::write::layers::{Layers, NewLayer};
 use crate::{Inner, Now, seconds};
@@ -334,15 +334,15 @@ impl Inner {
 
     /// Forgets the WAL below the applied trim point and returns a future that deletes it.
     pub(crate) fn trim_wal(&self) -> impl Future<Output = ()> + Send + use<> {
-        let delete = self.applied_trim().map(|trim| self.wal.delete_below(trim));
+        let trimmed = self.applied_trim().map(|trim| self.wal.forget_below(trim));
         let log = self.log.clone();
-        let store = self.stores.main.clone();
+        let stores = self.stores.clone();
 
         async move {
-            if let Some(delete) = delete
-                && note_reached(&*log, &store).await
+            if let Some(trimmed) = trimmed
+                && let Some(stores) = prepare_deletion(&*log, &stores).await
             {
-                delete.await;
+                trimmed.delete(stores.wal()).await;
             }
         }
     }

@@ -144,7 +144,7 @@ impl Log for FolderLog {
         Some(Box::pin(self.check_unsealed()))
     }
 
-    fn delete(&self, _: WalSeq, below: WalSeq) -> BoxFuture<'_, bool> {
+    fn delete<'a>(&'a self, _: &'a Store, _: WalSeq, below: WalSeq) -> BoxFuture<'a, bool> {
         let shared = self.shared.clone();
         Box::pin(async move {
             let trimmed = self.store.env().spawn_blocking(move || shared.pool.trim(below)).await;

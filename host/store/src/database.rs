@@ -1,0 +1,134 @@
+//! What a database offers beyond an object store. PostgreSQL implements it, and so does the simulation.
+//!
+//! A failover can replace the server with a replica that lacks its last commits. A write or a delete that was decided
+//! on one server's contents must not run on another's, so it goes through a [pinned](Store::pinned) store. See
+//! `docs/design/postgres.md`.
+
+use crate::backend::Backend;
+use crate::failure::{Cause, Reason};
+use crate::hedge::{Hedged, ResendIf};
+use crate::request::request_timeout;
+use crate::stats::Method;
+use crate::{Store, StoreError};
+use async_trait::async_trait;
+use headwater_env::count;
+use object_store::path::Path;
+use object_store::{Error, ObjectStore, Result};
+use std::sync::Arc;
+
+/// One run of a server process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Server {
+    /// When it started, in Unix microseconds.
+    pub started: i64,
+    /// The identifier that a primary shares with its standbys, and the timeline, which each promotion raises.
+    pub timeline: Option<(i64, u32)>,
+}
+
+/// A process's connections to a table, whose server can be replaced at any time.
+#[async_trait]
+pub trait Database: Send + Sync {
+    /// The rows as objects. With a `pin`, a write or a delete that reaches another server has no effect there, and
+    /// fails with [`server_changed`].
+    fn objects(&self, pin: Option<Server>) -> Arc<dyn ObjectStore>;
+
+    /// The server that runs statements now.
+    async fn server(&self) -> Result<Server>;
+
+    /// The last server that this process has reached.
+    fn known_server(&self) -> Option<Server>;
+
+    /// Those of the keys that have no row.
+    async fn missing(&self, keys: &[Path]) -> Result<Vec<Path>>;
+
+    /// Waits until an existing object has reached the synchronous standbys. A commit whose wait for them was
+    /// interrupted is visible before that.
+    async fn flush(&self, _path: &Path) -> Result<()> {
+        Ok(())
+    }
+
+    /// Makes later requests use new connections.
+    fn reconnect(&self) {}
+
+    /// Whether the server has rejected the credentials of the last connection.
+    fn is_login_rejected(&self) -> bool {
+        false
+    }
+
+    /// What the server has recently warned of or refused.
+    fn warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
+}
+
+/// The error of a write or a delete that has reached another server than its pin.
+pub fn server_changed() -> Error {
+    let message = "the database was restarted or has failed over during the operation";
+    let reason = Reason { remedy: Some("try again"), ..Reason::new(Cause::ServerChanged, message) };
+    Error::Generic { store: "database", source: reason.into() }
+}
+
+#[doc(hidden)]
+impl Store {
+    /// A handle whose writes and deletes fail on any other database server than the current one. So what is read
+    /// after this call still holds where they take effect. Other stores are returned as they are.
+    pub async fn pinned(&self) -> Result<Store, StoreError> {
+        Ok(self.pinned_to(self.database_server().await?))
+    }
+
+    /// Like [`Store::pinned`], but saves a request. If the server has just changed, the first write fails.
+    pub async fn pinned_to_known_server(&self) -> Result<Store, StoreError> {
+        match self.backend().database().and_then(Database::known_server) {
+            Some(server) => Ok(self.pinned_to(Some(server))),
+            None => self.pinned().await,
+        }
+    }
+
+    fn pinned_to(&self, server: Option<Server>) -> Store {
+        // Planted bug: see tests/simulation/workloads/planted.rs.
+        headwater_env::fail_point_blocking!("bug.skip_pin", {
+            return self.clone();
+        });
+        match self.backend().database() {
+            Some(database) => self.with_pin(database.objects(server), server),
+            None => self.clone(),
+        }
+    }
+
+    /// The server that a database runs on now. `None` for other stores.
+    pub(crate) async fn database_server(&self) -> Result<Option<Server>, StoreError> {
+        self.ask_database("identify its server", |database| async move { database.server().await }).await
+    }
+
+    /// Those of the objects that a database lacks, in one request. Other stores are not asked.
+    pub async fn missing_in_database(&self, keys: &[Path]) -> Result<Vec<Path>, StoreError> {
+        let select = |database: Arc<dyn Database>| {
+            count(&self.counters().gets);
+            let keys = keys.to_vec();
+            async move { database.missing(&keys).await }
+        };
+        Ok(self.ask_database("look for objects", select).await?.unwrap_or_default())
+    }
+
+    /// Runs a short query with the retries of a read. Returns `None` if the store is no database.
+    async fn ask_database<T, F>(
+        &self,
+        what: &str,
+        query: impl Fn(Arc<dyn Database>) -> F,
+    ) -> Result<Option<T>, StoreError>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T>> + Send + 'static,
+    {
+        let Backend::Database(database) = self.backend() else { return Ok(None) };
+        let attempt = || async {
+            let mut hedged = Hedged::new(self, Method::Get, 0, ResendIf::Stalled);
+            let response = hedged.run(|| query(database.clone()), || None);
+            match self.env().timeout(request_timeout(0), Box::pin(response)).await {
+                Some(response) => response.map_err(|error| self.classify_foreground(Method::Get, error)),
+                None => Err(self.timed_out(Method::Get, || "request timed out".to_owned())),
+            }
+        };
+        self.retry(attempt).await.map_err(|reason| reason.failed(what))
+    }
+}
