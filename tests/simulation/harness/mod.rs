@@ -6,6 +6,7 @@ mod admin;
 mod client;
 mod container;
 pub mod cost;
+mod database;
 mod dns;
 mod drift;
 mod executor;
@@ -28,6 +29,7 @@ mod writer;
 
 pub use client::{Response, Socket, admin_url, client_url, is_retryable, retry, url};
 pub use container::Container;
+pub use database::{Database, Held, Lag};
 pub use dns::Answer;
 pub use executor::{run, run_isolated};
 pub use node_fault::{FORWARD, NodeFault};
@@ -94,6 +96,8 @@ pub struct Cluster {
     pub store_links: BTreeMap<u64, watch::Sender<StoreLink>>,
     /// `--wal-store` of the nodes started from now on.
     pub wal_store: Option<&'static str>,
+    /// If set, the nodes started from now on have it as their WAL store, or without one as their main store.
+    pub database: Option<Database>,
     /// Like `base_store_latency`, for WAL stores.
     pub wal_store_latency: Duration,
     /// The `zone` labels.
@@ -166,6 +170,7 @@ impl Cluster {
             fast_failover: true,
             store_links: BTreeMap::new(),
             wal_store: None,
+            database: None,
             wal_store_latency: Duration::ZERO,
             zones: BTreeMap::new(),
             is_single: false,
@@ -285,7 +290,11 @@ impl Cluster {
             random: Arc::new(Mutex::new(Random::new(env.entropy.u64()))),
         };
         let opener = self.opener(node, &env, remote.clone());
-        (process, env, Stores::from(store.wrapped(|_| Arc::new(remote))).with_opener(opener))
+        let main = match self.database.as_ref().filter(|_| self.wal_store.is_none()) {
+            Some(database) => database.open(remote, &env),
+            None => store.wrapped(|_| Arc::new(remote)),
+        };
+        (process, env, Stores::from(main).with_opener(opener))
     }
 
     /// Takes a process out of the cluster. It keeps running until it is dropped.

@@ -63,7 +63,7 @@ pub struct RemoteStore {
 }
 
 impl RemoteStore {
-    async fn send<T: Send + 'static>(
+    pub(super) async fn send<T: Send + 'static>(
         self,
         name: String,
         body: Bytes,

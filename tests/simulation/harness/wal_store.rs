@@ -71,7 +71,12 @@ impl Cluster {
     pub(super) fn opener(&self, node: u64, env: &Env, remote: RemoteStore) -> StoreOpener {
         let (stores, faults, env) = (self.wal_stores.by_url.clone(), self.wal_faults_of(node), env.clone());
         let remote = RemoteStore { base_latency: self.wal_store_latency, ..remote };
+        let database = self.database.clone();
         Arc::new(move |url: &str| -> Result<Store, StoreError> {
+            if let Some(database) = &database {
+                return Ok(database.open(remote.clone(), &env));
+            }
+
             let found = stores.lock().unwrap().get(url).cloned();
             let unknown = || StoreError::Url { url: url.to_owned(), reason: "unknown host".to_owned() };
             let WalStore { objects, faults: shared, root, wal } = found.ok_or_else(unknown)?;

@@ -7,6 +7,7 @@ mod availability;
 mod chaos;
 mod constraints;
 mod containers;
+mod database_failover;
 mod disaster;
 mod fleet;
 mod no_retry;

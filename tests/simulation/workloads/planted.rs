@@ -4,7 +4,10 @@
 //! it. The workloads are those that `seeds.rs` runs, where the same seeds pass.
 
 use super::chaos::{Options, wal_of};
-use super::seeds::{ANY_NODE, AVAILABILITY, CHAOS, CONSTRAINTS, DISASTER, WAL_STORES, WRONG_STORE, Workload};
+use super::seeds::{
+    ANY_NODE, AVAILABILITY, CHAOS, CONSTRAINTS, DATABASE_FAILOVER, DISASTER, WAL_STORES, WRONG_STORE,
+    Workload,
+};
 use crate::harness::Wal;
 
 const LOST_APPEND: &str = "acknowledged and lost";
@@ -97,4 +100,9 @@ fn finds_a_stream_reopened_against_the_policy() {
 #[test]
 fn finds_a_node_on_the_wrong_store() {
     assert_found(WRONG_STORE, "bug.skip_store_check", Wal::Objects, 1, "serves from the wrong store");
+}
+
+#[test]
+fn finds_a_retry_that_lands_on_a_promoted_replica() {
+    assert_found(DATABASE_FAILOVER, "bug.skip_pin", Wal::Files, 2, "the metadata archive is incomplete");
 }

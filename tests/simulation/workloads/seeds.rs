@@ -9,8 +9,8 @@
 
 use super::chaos::{Options, Report, simulate, wal_of};
 use super::{
-    any_node, availability, constraints, containers, disaster, fleet, no_retry, outages, replies, revivals,
-    wrong_store,
+    any_node, availability, constraints, containers, database_failover, disaster, fleet, no_retry, outages,
+    replies, revivals, wrong_store,
 };
 use crate::harness::Wal;
 use headwater_env::sim::SHARED_MOUNT;
@@ -48,6 +48,8 @@ pub const REVIVALS: Workload = Workload { simulate: revivals::simulate, test: "a
 pub const WRONG_STORE: Workload =
     Workload { simulate: wrong_store::simulate, test: "a_few_wrong_stores_pass" };
 pub const REPLIES: Workload = Workload { simulate: replies::simulate, test: "a_few_reply_seeds_pass" };
+pub const DATABASE_FAILOVER: Workload =
+    Workload { simulate: database_failover::simulate, test: "a_few_database_failovers_pass" };
 
 fn seeds(first: u64, count: u64) -> Range<u64> {
     let variable = |name, default| std::env::var(name).map_or(default, |value| value.parse().expect(name));
@@ -143,6 +145,11 @@ fn a_few_wrong_stores_pass() {
 #[test]
 fn a_few_reply_seeds_pass() {
     run_here(REPLIES, seeds(1, 3));
+}
+
+#[test]
+fn a_few_database_failovers_pass() {
+    run_here(DATABASE_FAILOVER, seeds(1, 4));
 }
 
 fn run_here(workload: Workload, seeds: Range<u64>) {
@@ -244,6 +251,12 @@ fn many_wrong_stores_pass() {
 #[ignore = "long"]
 fn many_reply_seeds_pass() {
     run_in_parallel(REPLIES, seeds(1, 200));
+}
+
+#[test]
+#[ignore = "long"]
+fn many_database_failovers_pass() {
+    run_in_parallel(DATABASE_FAILOVER, seeds(1, 500));
 }
 
 fn run_in_parallel(workload: Workload, seeds: Range<u64>) {

@@ -2,6 +2,7 @@
 
 mod ageing;
 mod background_requests;
+mod database_failover;
 mod metadata_disk;
 mod storage_class;
 mod store_faults;
