@@ -16,6 +16,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+from full_node import FULL_NODE
 from named import NAMED
 from namespace import NoNamespace, enter_namespace
 from pairs import PairLoad, all_pairs
@@ -25,7 +26,7 @@ from tls import TLS
 from trial import Load, Options, run_trial
 
 PAIRS = {pair.name: partial(PairLoad, pair) for pair in all_pairs()}
-CASES: dict[str, Callable[[], Load]] = {**NAMED, **SPREAD, **TLS, **PAIRS}
+CASES: dict[str, Callable[[], Load]] = {**NAMED, **FULL_NODE, **SPREAD, **TLS, **PAIRS}
 LOGS = TARGET / "tmp/overload"
 # Twice a node's deadline, but less than the 30 s after which it drops a stalled client.
 PATIENCE = 20

@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 
+from caller import Failure
 from wire import LOOPBACK, Dialer, Exchange, Pool, Request, Socket
 
 # Small, so that a stalled client takes little more than the head.
@@ -42,6 +43,8 @@ class Http1Exchange(Exchange):
         self.keeps_alive = headers.get(b"connection") != b"close"
         self.has_more_chunks = b"transfer-encoding" in headers
         self.unread = int(headers.get(b"content-length", 0))
+        if self.has_more_chunks and not self.keeps_alive and headers.get(b"content-type") != b"text/event-stream":
+            raise Failure("a response announces its close and has no length, so a part of it could look complete")
         return int(status_line.split()[1])
 
     async def read_until(self, separator: bytes) -> bytes:

@@ -36,6 +36,8 @@ class Kind(ABC):
     connections = 80
     # Fills the query of the longest requests.
     padding_parameter = "padding"
+    # How the official client reads beside the load. See witness.js.
+    mode: str | None = None
 
     def __init__(self, is_longest: bool) -> None:
         self.is_longest = is_longest
@@ -177,6 +179,7 @@ class Read(Kind):
 
 class CatchUp(Read):
     clients = 1_500
+    mode = "catch-up"
 
     def prepare(self, nodes: Nodes) -> None:
         history = self.write_history(nodes)
@@ -193,7 +196,6 @@ class Live(Read):
     """Half of the readers are behind. The others wait at the tail: of one stream together, or each of its own."""
 
     clients = 2_000
-    mode: str
     lone_streams = 48
     feeder: Caller
 

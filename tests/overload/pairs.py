@@ -26,6 +26,7 @@ from nodes import LIMIT, Nodes
 from payloads import LONGEST_HEAD
 from trial import Hold, Load
 from wire import Dialer, Pool, Request
+from witnesses import EVENT_SOURCE, Witnesses
 
 BEHAVIOURS: dict[str, Behaviour] = {
     "many": quick,
@@ -44,6 +45,8 @@ HTTP2_SOCKET_BUFFER = 256 << 10
 STARTED_TOGETHER = 1_000
 PROBED_VARIANTS = 9
 PROBED_BYTES = 512 << 10
+# Seconds. A node takes the memory of a response after 3.
+WITNESS_STALL = 4
 
 
 @dataclass(frozen=True)
@@ -123,6 +126,24 @@ class PairLoad(Load):
         return self.kind.request(client + count * (self.kind.clients + 1))
 
     async def run(self, nodes: Nodes, hold: Hold) -> None:
+        if not self.kind.mode:
+            await self.run_clients(nodes, hold)
+            return
+
+        modes = self.kind.mode, EVENT_SOURCE
+        with closing(Witnesses(nodes)) as witnesses:
+            await asyncio.to_thread(witnesses.create_stream)
+            await witnesses.start_stalled(modes, WITNESS_STALL)
+
+            async def hold_with_late_witnesses() -> None:
+                async with asyncio.TaskGroup() as group:
+                    group.create_task(witnesses.start_after(WITNESS_STALL / 2, modes))
+                    await hold()
+
+            await self.run_clients(nodes, hold_with_late_witnesses)
+            self.notes.append(await witnesses.judge(self.limit))
+
+    async def run_clients(self, nodes: Nodes, hold: Hold) -> None:
         with Dialer(nodes.entry.port) as dialer:
             async with background() as tasks:
                 pool = self.pool(dialer, tasks, QUICK_READ if self.behaviour is quick else SLOW_READ)

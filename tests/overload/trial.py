@@ -45,6 +45,10 @@ class Load(ABC):
         self.notes: list[str] = []
         self.failures: list[str] = []
 
+    def executable(self, binary: Path, directory: Path) -> Path:
+        """The program that starts a node. Any files that it needs go into `directory`."""
+        return binary
+
     @abstractmethod
     async def prepare(self, nodes: Nodes) -> None:
         """Creates what the load needs."""
@@ -193,7 +197,7 @@ class Trial:
 async def run_trial(load: Load, options: Options, logs: Path) -> tuple[str, list[str]]:
     """Returns a summary and the failures."""
     setup = Setup(load.forwarders if load.is_forwarded else 0, load.limit, load.has_tls)
-    async with running_nodes(options.binary, setup, logs, options.patience) as nodes:
+    async with running_nodes(load.executable(options.binary, logs), setup, logs, options.patience) as nodes:
         trial = Trial(load, options, nodes)
         await trial.run()
     return trial.summary(), trial.failures()

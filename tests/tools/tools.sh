@@ -14,7 +14,7 @@ declare -A TOOL_GROUPS=(
     [linters]="python-linters bench-packages npm javascript-linters dashboard-packages client-packages chat-packages
         typescript-packages actionlint lychee"
     [network]="ip nft bench-packages"
-    [overload]="ip bench-packages"
+    [overload]="ip openssl bench-packages npm node-packages"
     [kubernetes]="python3 openssl helm etcd kubectl kube-apiserver"
     [arm]="python3 npm aarch64-unknown-linux-gnu aarch64-linux-gnu-g++ qemu-aarch64"
     [long]="build tests network kubernetes arm pgo dh npm-tools next-packages c++ schemathesis cargo-deny
