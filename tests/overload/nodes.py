@@ -30,6 +30,7 @@ class Setup:
     forwarders: int
     limit: int
     has_tls: bool
+    flags: tuple[str, ...]
 
 
 class Node:
@@ -89,6 +90,7 @@ async def running_nodes(binary: Path, setup: Setup, logs: Path, patience: int) -
             "--allow-listing",
             "--public-admin",
             f"--admin-token-file={token_file}",
+            *setup.flags,
         ]
         tls = None
         if setup.has_tls:

@@ -20,26 +20,28 @@ class SlowTlsReaders(BusyStream):
     """The node admits idle readers until it is full. It must still have room for them when they fall behind."""
 
     has_tls = True
+    # Only a lack of memory may end a response.
+    flags = ("--sse-life=10m",)
     content_type = BINARY
     appends = 30
     interval = 0.2
     most_readers = 5_000
     # A reservation that is too large would refuse more.
-    fewest_readers = 2_700
+    fewest_readers = 3_000
     finishers = 15
 
     async def run(self, nodes: Nodes, hold: Hold) -> None:
         with Dialer(nodes.entry.port, tls=nodes.tls) as dialer:
             async with background() as tasks:
                 pool = Http1Pool(dialer)
-                readers: list[Follower] = []
+                readers: dict[Follower, asyncio.Task[None]] = {}
                 while len(readers) < self.most_readers and not self.tally.statuses[503]:
                     for _ in range(CONNECTING_TOGETHER):
-                        readers.append(Follower(len(readers), self.producer, self.start, self.text, is_slow=True))
-                        tasks.start(self.follow_once(pool, readers[-1]))
+                        reader = Follower(len(readers), self.producer, self.start, self.text, is_slow=True)
+                        readers[reader] = tasks.start(self.follow_once(pool, reader))
                     await self.becomes_true(lambda: self.tally.statuses.total() + self.tally.broken >= len(readers))
 
-                admitted = [reader for reader in readers if reader.is_admitted.is_set()]
+                admitted = {reader: task for reader, task in readers.items() if reader.is_admitted.is_set()}
                 if len(admitted) < self.fewest_readers:
                     self.failures.append(f"the node admitted only {len(admitted)} readers")
 
@@ -56,12 +58,17 @@ class SlowTlsReaders(BusyStream):
         except OSError:
             self.tally.broken += 1
 
-    async def judge(self, readers: list[Follower]) -> None:
+    async def judge(self, readers: dict[Follower, asyncio.Task[None]]) -> None:
         if interrupted := sum(reader.interruptions for reader in readers):
             self.failures.append(f"the node interrupted {interrupted} of {len(readers)} readers")
             return
 
-        finishers = readers[-self.finishers :]
+        # The others leave, because they would take most of this process's time.
+        finishers = list(readers)[-self.finishers :]
+        for reader, task in readers.items():
+            if reader not in finishers:
+                task.cancel()
+
         for reader in finishers:
             reader.is_slow = False
         if not await self.becomes_true(lambda: all(reader.is_complete for reader in finishers)):

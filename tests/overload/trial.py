@@ -37,6 +37,7 @@ class Load(ABC):
     forwarders = 1
     limit = LIMIT
     has_tls = False
+    flags: tuple[str, ...] = ()
     # `None` keeps the kernel's defaults.
     socket_buffer: int | None = SMALL_SOCKET_BUFFER
 
@@ -196,7 +197,7 @@ class Trial:
 
 async def run_trial(load: Load, options: Options, logs: Path) -> tuple[str, list[str]]:
     """Returns a summary and the failures."""
-    setup = Setup(load.forwarders if load.is_forwarded else 0, load.limit, load.has_tls)
+    setup = Setup(load.forwarders if load.is_forwarded else 0, load.limit, load.has_tls, load.flags)
     async with running_nodes(load.executable(options.binary, logs), setup, logs, options.patience) as nodes:
         trial = Trial(load, options, nodes)
         await trial.run()

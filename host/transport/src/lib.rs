@@ -6,7 +6,7 @@
 //! - `settings`, `auth`, `format_version`: who a process is, and how it proves that
 //! - `book`, `resolver`: the addresses of the members
 //! - `pool`, `severable`: outgoing requests
-//! - `server`, `dispatch`: incoming requests
+//! - `server`, `executor`, `dispatch`: incoming requests
 //! - `plaintext`: rejecting peers without TLS
 //! - `message`, `error`, `counters`: what both directions share
 
@@ -15,6 +15,7 @@ mod book;
 mod counters;
 mod dispatch;
 mod error;
+mod executor;
 mod format_version;
 mod message;
 mod plaintext;
@@ -29,6 +30,7 @@ pub use book::{AddressBook, Peer};
 pub use counters::CounterSnapshot;
 pub use dispatch::Service;
 pub use error::PeerError;
+pub use executor::abort_handle;
 pub use format_version::FormatVersion;
 pub use message::{Body, BoxError, MAX_MESSAGE_BYTES, full, reject, rpc_method};
 pub use plaintext::{HandshakeError, TLS_REQUIRED, reject_plaintext};

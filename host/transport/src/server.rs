@@ -3,6 +3,7 @@
 use crate::auth::{Auth, AuthError};
 use crate::counters::Counters;
 use crate::dispatch::Handlers;
+use crate::executor::Executor;
 use crate::message::{
     Body, CONNECTION_WINDOW, MAX_FRAME_BYTES, MAX_HEADER_BYTES, NonEmpty, STREAM_WINDOW, reject,
 };
@@ -11,7 +12,7 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -83,7 +84,7 @@ impl Server {
             }
         });
 
-        let serving = http2::Builder::new(TokioExecutor::new())
+        let serving = http2::Builder::new(Executor)
             .timer(TokioTimer::new())
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)

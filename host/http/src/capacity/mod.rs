@@ -36,6 +36,7 @@ pub use response::{Abort, Origin, PEER_WINDOW, ResponseMemory, hold_until_writte
 pub use share::{Parked, Reservation, Share};
 pub use slow::{SlowClients, Watch};
 
+use crate::conn::write_limit::TlsBuffers;
 use crate::shared::Shared;
 use headwater_env::{Env, add};
 use memory::{MemoryOptions, Pressure};
@@ -48,6 +49,8 @@ use tokio::sync::Semaphore;
 const CRITICAL_WRITE_TIMEOUT: Duration = Duration::from_millis(250);
 /// What the kernel and TLS typically hold for a client that does not read.
 pub const BLOCKED_BYTES: usize = 64 << 10;
+/// What a slow client's small frame and small TLS record take together, beyond [`ALLOWANCE`].
+const TLS_ALLOWANCE: usize = 3 << 10;
 
 headwater_env::counters! {
     /// Counters of what a node does to stay within its memory limit.
@@ -75,6 +78,8 @@ pub struct Capacity {
     pub blocked: Arc<SlowClients>,
     /// Those with SSE. They are closed last, because the official client delivers a part of an event twice.
     pub blocked_events: Arc<SlowClients>,
+    /// The connections that may fill their TLS buffers. Unused without a limit.
+    pub tls_buffers: Arc<TlsBuffers>,
     pub counters: CapacityCounters,
 }
 
@@ -90,6 +95,7 @@ impl Capacity {
             events_size,
             blocked: SlowClients::new(env),
             blocked_events: SlowClients::new(env),
+            tls_buffers: Arc::new(TlsBuffers::new(share.unwrap_or(0))),
             counters: CapacityCounters::default(),
         }
     }
@@ -100,8 +106,9 @@ impl Shared {
     pub fn sample_memory(&self, used: u64, executable: u64, limit: u64) {
         let capacity = &self.capacity;
         let clients = self.other_connections() + self.counters.live_readers.load(Relaxed);
+        let per_client = ALLOWANCE + if self.settings.https { TLS_ALLOWANCE } else { 0 };
         // The kernel could drop the executable's pages, but clients must not make it read them again and again.
-        let set_aside = clients * ALLOWANCE as u64 + executable.min(limit / 6);
+        let set_aside = clients * per_client as u64 + executable.min(limit / 6);
         capacity.ledger.sample(used, limit, set_aside);
 
         let mut reclaimed = capacity.uploads.reclaim();

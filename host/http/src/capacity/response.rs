@@ -98,15 +98,9 @@ impl Shared {
         Problem::unavailable(NO_MEMORY, RETRY_AFTER)
     }
 
-    /// Keeps a reservation until `body` is written. Without a `connection`, the forwarding node watches the client.
-    pub fn hold_response(
-        &self,
-        body: &mut Body,
-        reservation: Reservation,
-        connection: Option<&Arc<ClientConnection>>,
-    ) {
+    /// Keeps a reservation until `body` is written, or until `abort` ends a response that has stalled.
+    pub fn hold_response(&self, body: &mut Body, reservation: Reservation, abort: Option<Abort>) {
         let memory = ResponseMemory::new(reservation);
-        let abort = connection.map(Abort::of_this_response);
         if let Some((share, abort)) = self.capacity.responses.as_ref().zip(abort.clone()) {
             memory.watch(share, abort);
         }
@@ -117,7 +111,8 @@ impl Shared {
 /// Ends one response before it is complete.
 #[derive(Clone)]
 pub struct Abort {
-    connection: Arc<ClientConnection>,
+    /// `None` for another node, whose connection is never closed for one response.
+    connection: Option<Arc<ClientConnection>>,
     /// Set for HTTP/2.
     task: Option<AbortHandle>,
 }
@@ -125,15 +120,23 @@ pub struct Abort {
 impl Abort {
     /// Must be called on the task of the request.
     pub fn of_this_response(connection: &Arc<ClientConnection>) -> Abort {
-        Abort { connection: connection.clone(), task: executor::abort_handle() }
+        Abort { connection: Some(connection.clone()), task: executor::abort_handle() }
+    }
+
+    /// The same for a response to another node. That node cuts its slow clients only if its own share is short.
+    pub fn of_this_peer_response() -> Option<Abort> {
+        headwater_node_transport::abort_handle().map(|task| Abort { connection: None, task: Some(task) })
     }
 
     /// Has no effect on the connection once the response has freed its `memory`.
     fn abort(self, memory: Weak<ResponseMemory>) {
-        match self.task {
+        let socket = self.connection.as_ref().map(|connection| &connection.socket);
+        let is_blocked = socket.is_some_and(|socket| socket.is_blocked_for(SLOW_AFTER));
+        match (self.task, socket) {
             // The other streams may belong to other clients of a proxy. But only a connection that writes can reset one.
-            Some(task) if !self.connection.socket.is_blocked_for(SLOW_AFTER) => task.abort(),
-            _ => self.connection.socket.abort(memory),
+            (Some(task), _) if !is_blocked => task.abort(),
+            (_, Some(socket)) => socket.abort(memory),
+            (_, None) => {}
         }
     }
 }

@@ -9,6 +9,7 @@ use crate::conn::framing::Guarded;
 use crate::conn::metered::Metered;
 use crate::conn::read_limit::ReadLimit;
 use crate::conn::unavailable::Unavailable;
+use crate::conn::write_limit::WriteLimit;
 use crate::counters::Gauge;
 use crate::error::Problem;
 use crate::fanout::deliverable;
@@ -155,7 +156,7 @@ async fn serve(
 
 /// Adds the framing guard and, with a memory limit, bounds and counts what the connection buffers.
 fn guard(
-    connection: Box<dyn Connection>,
+    mut connection: Box<dyn Connection>,
     shared: &Arc<Shared>,
     client: &Arc<ClientConnection>,
 ) -> Box<dyn Connection> {
@@ -164,6 +165,11 @@ fn guard(
     let Some(share) = shared.settings.memory.connections else {
         return Box::new(Guarded::new(connection, rejected));
     };
+
+    if shared.settings.https {
+        let buffers = shared.capacity.tls_buffers.clone();
+        connection = Box::new(WriteLimit::new(connection, client.clone(), buffers));
+    }
 
     let limited = ReadLimit { inner: connection, share, counters: shared.counters.clone() };
     let guarded = Guarded::new(Box::new(limited), rejected);

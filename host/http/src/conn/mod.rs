@@ -15,3 +15,4 @@ mod read_limit;
 pub mod rejection;
 mod socket;
 mod unavailable;
+pub mod write_limit;

@@ -6,7 +6,7 @@
 use super::query::{Extent, Query, ReadError, ReadResult};
 use super::{MAX_PIECE, push};
 use crate::body::{Body, BoxError};
-use crate::capacity::{Origin, Reservation};
+use crate::capacity::{Abort, Origin, Reservation};
 use crate::counters::Gauge;
 use crate::error::RETRY_AFTER;
 use crate::shared::Shared;
@@ -97,7 +97,9 @@ async fn run(shared: &Arc<Shared>, query: Option<Query>) -> Result<(Extent, Forw
         }
     };
     if let Some(reservation) = reservation {
-        shared.hold_response(&mut body, reservation, None);
+        // One piece fits the receiver's window, so a slow client cannot stall it.
+        let abort = Abort::of_this_peer_response().filter(|_| extent.len() > MAX_PIECE as u64);
+        shared.hold_response(&mut body, reservation, abort);
     }
     Ok((extent, body.boxed_unsync()))
 }

@@ -3,8 +3,8 @@
 use super::Frontend;
 use super::detach::DetachOnDrop;
 use crate::body::Body;
-use crate::capacity::RequestCharge;
 use crate::capacity::memory::Pressure;
+use crate::capacity::{Abort, RequestCharge};
 use crate::error::Problem;
 use crate::exchange::Exchange;
 use crate::handlers::{batch, live};
@@ -109,7 +109,7 @@ impl Frontend {
             // The client can leave a body unread, and so keep the request's memory.
             *response.body_mut() = Body::Empty;
         }
-        self.hold_until_sent(&mut response, &mut exchange, charge);
+        self.hold_until_sent(&mut response, &mut exchange, charge, is_batched);
         response
     }
 
@@ -220,11 +220,17 @@ impl Frontend {
         response: &mut Response<Body>,
         exchange: &mut Exchange,
         charge: Option<Box<RequestCharge>>,
+        is_batched: bool,
     ) {
         if let Some(reservation) = exchange.response_memory.take()
             && response.status() == StatusCode::OK
         {
-            self.shared.hold_response(response.body_mut(), reservation, self.connection.as_ref());
+            let abort = match &self.connection {
+                Some(connection) => Some(Abort::of_this_response(connection)),
+                // A channel's task also runs other requests.
+                None => Abort::of_this_peer_response().filter(|_| !is_batched),
+            };
+            self.shared.hold_response(response.body_mut(), reservation, abort);
         }
 
         let reader = exchange.reader.take();

@@ -5,6 +5,7 @@
 
 use crate::body::Body;
 use crate::capacity::ALLOWANCE;
+use crate::capacity::Abort;
 use crate::error::{Problem, RETRY_AFTER};
 use crate::frontend::Frontend;
 use crate::request::check_target;
@@ -117,7 +118,8 @@ async fn reserve_response(
     }
 
     if let Some(reservation) = reservation {
-        shared.hold_response(response.body_mut(), reservation, frontend.connection.as_ref());
+        let abort = frontend.connection.as_ref().map(Abort::of_this_response);
+        shared.hold_response(response.body_mut(), reservation, abort);
     }
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 mod cuts;
 mod fairness;
+mod forwarded_stalls;
 pub mod memory;
 mod overload;
 mod slow_clients;
