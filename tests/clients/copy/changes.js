@@ -2,7 +2,6 @@
 // must equal its copy, and the command must succeed once the copies that it would name are deleted.
 import assert from "node:assert/strict"
 import { createHash } from "node:crypto"
-import { setTimeout as sleep } from "node:timers/promises"
 import { isDeepStrictEqual } from "node:util"
 import { end } from "../end.js"
 import {
@@ -66,13 +65,8 @@ function changesOf(prefix, pick) {
   return { put, changes }
 }
 
-// A change may get a 503, for example if it races with the background deletion of an expired stream.
 async function apply(step, url, label) {
-  let response = await step(url)
-  if (response.status === 503) {
-    await sleep(1000 * Number(response.headers["retry-after"]))
-    response = await step(url)
-  }
+  const response = await step(url)
   assert.ok(response.status < 500, `${label}: ${url}: ${response.status} ${response.body}`)
 }
 

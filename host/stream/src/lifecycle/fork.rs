@@ -67,8 +67,8 @@ impl Inner {
         from: &ForkFrom,
         deadline: Duration,
     ) -> Result<Registered, AttemptError> {
-        let gone = || StreamError::unavailable("the source of the fork, or the fork, has just been deleted");
-        let source = self.source(from.id.ok_or_else(gone)?, deadline).await?;
+        let Some(id) = from.id else { return Err(self.missing_source(from).await.into()) };
+        let source = self.source(id, deadline).await?;
         if !from.inherits_content_type && !same_type(&create.content_type, &source.content_type) {
             let expected = source.content_type.clone();
             return Err(self.reject_fork(&source, StreamError::ContentType { expected }).await);
@@ -137,6 +137,18 @@ impl Inner {
             count(&self.counters.forks);
         }
         Ok(registered)
+    }
+
+    /// The error of a request that has found no source, and whose stream has since expired or been deleted.
+    async fn missing_source(&self, from: &ForkFrom) -> StreamError {
+        if let Err(error) = self.barrier().await {
+            return error;
+        }
+        match self.log.view().stream_by_name(&from.source) {
+            None => StreamError::SourceNotFound,
+            // The request was parsed without the content type and the offsets of this stream.
+            Some(_) => StreamError::unavailable("the source of the fork has just been created"),
+        }
     }
 
     /// The source as of a moment after this call began.

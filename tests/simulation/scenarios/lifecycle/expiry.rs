@@ -199,3 +199,23 @@ fn appends_continue_during_a_sweep() {
         .await
     });
 }
+
+#[test]
+fn a_fork_of_a_missing_source_gets_404_in_place_of_an_expired_stream() {
+    scenario(async |cluster| {
+        cluster.bootstrap(1).await;
+        let client = cluster.client();
+        let fork = |name: &str| client.put(url(1, name)).header("stream-forked-from", "/missing").send();
+
+        // Each is asked at another time after its expiry, before or after it is deleted in the background.
+        for step in 0..8 {
+            let name = format!("/expiring/{step}");
+            create(&client, 1, &name, "1").await?;
+            fork(&name).await?.expect(409)?;
+
+            sleep_ms(1_200 + 300 * step).await;
+            fork(&name).await?.expect(404)?;
+        }
+        Ok(())
+    });
+}
