@@ -96,6 +96,7 @@ impl State {
         // One change, because each hashes the stream twice.
         let replaced = self.modify_stream(id, |stream| {
             if let Some(run) = run {
+                debug_assert_eq!(run.start, stream.end, "a run must continue its stream");
                 stream.runs.push(run);
                 stream.end = run.end;
             }

@@ -354,7 +354,16 @@ impl State {
         let changed = self.modify_stream(id, |stream| {
             let seen = |it: &Stream| (it.ownership, it.transfer, it.deleted, expires_at(it));
             let old = seen(stream);
+            let epoch = stream.epoch;
+            let start = stream.start;
             change(stream);
+
+            // Only in debug builds, because a panic here would stop every node.
+            debug_assert!(epoch <= stream.epoch, "the epoch of a stream must not fall");
+            debug_assert!(
+                (start..=stream.end).contains(&stream.start),
+                "a stream's start may only advance to its end"
+            );
             (old, seen(stream), stream.damaged && !stream.deleted)
         });
         let Some((old, new, damaged)) = changed else {

@@ -11,6 +11,7 @@
 //! - `request`, `hedge`, `throttle`, `loss`, `failure`, `diagnosis`, `storage_class`: their timeouts, retries and errors
 //! - `counters`, `stats`, `health`: metrics, and whether the store is failing, full or slow
 //! - `wal`, `recover`: a session's WAL, its seal and its replay
+//! - `invariant`: assertions that end the process
 //! - `stores`: the main store together with separate stores for WALs
 //! - `object`: stream-major data objects
 //! - `tail`, `cache`: in-memory bytes
@@ -38,6 +39,7 @@ mod health;
 mod hedge;
 mod id_object;
 mod identity;
+mod invariant;
 pub mod layout;
 mod listing;
 mod local;
@@ -84,6 +86,7 @@ pub mod internal {
     pub use crate::database::{Database, Server, server_changed};
     pub use crate::health::time_write;
     pub use crate::id_object::{IdObject, resembles_id};
+    pub use crate::invariant::AbortOnPanic;
     pub use crate::listing::Listing;
     pub use crate::postgres::fuzz::{
         connection_string as fuzz_postgres_url, password_file as fuzz_password_file,

@@ -23,9 +23,10 @@ use crate::{Now, seconds};
 use bytes::Bytes;
 use headwater_env::Env;
 use headwater_metadata::{CloseReason, Expiry, Position, Stream, StreamEpoch, StreamId};
+use headwater_store::internal::AbortOnPanic;
 use headwater_store::object::Times;
 use headwater_store::tail::{Tail as TailBytes, TailBudget};
-use headwater_store::{Record, Ticket, Wal};
+use headwater_store::{Record, Ticket, Wal, invariant};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -278,6 +279,8 @@ impl OpenStream {
         now: Now,
     ) -> Ticket {
         let guard = AbortOnPanic;
+        invariant!(!state.tail.eof, "stream {} has accepted a record after its close", self.id);
+        invariant!(admitted.start == state.tail.end, "stream {} has accepted a record off its tail", self.id);
         state.tail.accept(&admitted);
         let end = admitted.end();
         let Admitted { start, bytes, eof, meta } = admitted;
@@ -352,10 +355,13 @@ impl OpenStream {
         if state.durable == state.pending.len() {
             return; // The stream has already been unloaded.
         }
-        debug_assert_eq!(state.pending.get(state.durable).map(|p| p.end), Some(end), "durable in order");
+        let next = state.pending[state.durable].end;
+        invariant!(end == next, "stream {} has become durable up to {end} in place of {next}", self.id);
+
         state.durable += 1;
         self.published.send_if_modified(|p| {
-            p.durable = p.durable.max(end);
+            invariant!(p.durable <= end, "the durable end of stream {} has gone back to {end}", self.id);
+            p.durable = end;
             p.eof |= eof;
             // Notifying takes several locks. A later subscriber reads the new value anyway.
             self.published.receiver_count() > 0
@@ -422,6 +428,13 @@ impl OpenStream {
     /// Marks everything up to `end` as committed.
     pub fn set_committed(&self, end: Position, eof: bool) {
         let mut state = self.state.lock();
+        let Published { committed, durable, .. } = self.published();
+        invariant!(
+            committed <= end && end <= durable,
+            "stream {} is committed up to {end}, but was up to {committed} and is durable up to {durable}",
+            self.id
+        );
+
         while state.pending.front().is_some_and(|first| first.end <= end && (eof || !first.eof)) {
             let Some(first) = state.pending.pop_front() else { break };
             state.base.apply(&first.meta);
@@ -429,7 +442,7 @@ impl OpenStream {
         }
         self.bytes.committed(end);
         self.published.send_modify(|p| {
-            p.committed = p.committed.max(end);
+            p.committed = end;
             p.committed_eof |= eof;
         });
     }
@@ -547,14 +560,5 @@ impl OpenStream {
             tail: published.durable,
             eof: published.eof,
         }
-    }
-}
-
-struct AbortOnPanic;
-
-impl Drop for AbortOnPanic {
-    fn drop(&mut self) {
-        tracing::error!("panic between assigning a position and submitting it to the WAL; aborting");
-        std::process::abort();
     }
 }

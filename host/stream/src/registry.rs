@@ -62,9 +62,17 @@ impl Registry {
 
     /// Adds a stream that was just opened.
     pub fn insert(&self, stream: Arc<OpenStream>) {
-        if self.shard(stream.id).write().insert(stream.id, stream).is_none() {
+        let epoch = stream.epoch;
+        let Some(replaced) = self.shard(stream.id).write().insert(stream.id, stream) else {
             self.len.fetch_add(1, Ordering::Relaxed);
-        }
+            return;
+        };
+        headwater_store::invariant!(
+            replaced.epoch <= epoch,
+            "stream {} has gone back from epoch {} to {epoch}",
+            replaced.id,
+            replaced.epoch
+        );
     }
 
     /// Removes this instance of the stream, but not a newer one.

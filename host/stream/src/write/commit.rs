@@ -18,8 +18,8 @@ use headwater_metadata::{
     Answer, CloseReasons, Command, CommitExtension, Outcome, Ownership, Position, StreamEpoch, StreamId,
     StreamRun, WalSeq,
 };
-use headwater_store::Kind;
 use headwater_store::object::{self, Object, Writer};
+use headwater_store::{Kind, invariant};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -220,6 +220,8 @@ impl Inner {
         // An ending session unloads its streams, which makes their WAL records look obsolete. It is marked
         // ended first, so this check prevents proposing a trim point that is too high.
         self.check_session()?;
+        invariant!(trim <= self.wal.durable(), "the WAL would be trimmed at {trim}, beyond its durable end");
+
         let runs: Vec<StreamRun> = objects.iter().flat_map(|object| object.runs.iter().cloned()).collect();
         if runs.is_empty() && self.applied_trim().is_none_or(|applied| trim <= applied) {
             return Ok(false);
