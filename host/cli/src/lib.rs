@@ -5,13 +5,15 @@
 /// Like `eprintln!`, but hides credentials, and drops the line instead of panicking if stderr is closed or full.
 macro_rules! note {
     ($($text:tt)*) => {
-        headwater_env::stderr::write(($crate::secrets::hide(&format!($($text)*)) + "\n").as_bytes())
+        $crate::output::diagnostic(format_args!($($text)*))
     };
 }
 
 mod address;
 mod any_api;
 mod bench;
+#[doc(hidden)]
+pub mod capture;
 pub mod client;
 mod cluster;
 mod compat;
@@ -161,8 +163,7 @@ pub fn main() -> ExitCode {
                 return Exit::Error.into();
             }
             print_usage(&e);
-            // clap reports --help and --version as errors.
-            return if e.use_stderr() { Exit::Usage.into() } else { Exit::Done.into() };
+            return usage_exit(&e);
         }
     };
 
@@ -197,11 +198,11 @@ fn parse(definition: clap::Command, arguments: Vec<OsString>) -> Result<Cli, cla
 async fn run(command: Command) -> ExitCode {
     // A node reports its variables in its log.
     if matches!(command, Command::Serve(_)) {
-        return dispatch(command).await.unwrap_or_else(fail);
+        return dispatch(command, Env::real()).await.unwrap_or_else(fail);
     }
 
     variables::print(&variables::quoted());
-    let result = dispatch(command).await;
+    let result = dispatch(command, Env::real()).await;
     // `NAME= command` is a common way to turn a variable off, so that is worth a warning only after a failure.
     if result.is_err() {
         variables::print(&variables::empty());
@@ -209,8 +210,7 @@ async fn run(command: Command) -> ExitCode {
     result.unwrap_or_else(fail)
 }
 
-async fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
-    let env = Env::real();
+async fn dispatch(command: Command, env: Env) -> anyhow::Result<ExitCode> {
     let running = match command {
         Command::Dev(args) => dev::run(args, env).boxed_local(),
         Command::Serve(args) => serve::run(*args, env).boxed_local(),
@@ -242,6 +242,11 @@ fn fail(error: anyhow::Error) -> ExitCode {
         Some(_) => Exit::Usage.into(),
         None => Exit::Error.into(),
     }
+}
+
+/// clap reports --help and --version as errors.
+fn usage_exit(error: &clap::Error) -> ExitCode {
+    if error.use_stderr() { Exit::Usage.into() } else { Exit::Done.into() }
 }
 
 /// Prints clap's error or help, which quote arguments and variables. Only clap can print them in colour.

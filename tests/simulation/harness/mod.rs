@@ -4,6 +4,7 @@
 
 mod admin;
 mod client;
+mod command;
 mod container;
 pub mod cost;
 mod database;

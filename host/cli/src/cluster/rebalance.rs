@@ -23,7 +23,7 @@ pub async fn run(client: &AdminClient, env: &Env, dry_run: bool, as_json: bool) 
         print_plan(&plan);
     }
     if plan.blocked > 0 {
-        eprintln!("{} cannot move: no permitted node is available", plural(plan.blocked, "stream"));
+        note!("{} cannot move: no permitted node is available", plural(plan.blocked, "stream"));
     }
     if dry_run { Ok(()) } else { wait(client, env, plan.planned, as_json).await }
 }

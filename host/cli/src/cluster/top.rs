@@ -2,10 +2,9 @@
 
 use crate::client::{AdminClient, AdminFlags, decode};
 use crate::output::format::{byte_size, cell, plural, sanitize};
-use crate::output::{out, print_json, redraw, table};
+use crate::output::{self, out, print_json, redraw, table};
 use headwater_env::Env;
 use headwater_node_api::top::{MAX_LIMIT, Top, TopQuery, TrafficRates, TrafficSum};
-use std::io::IsTerminal;
 use std::time::Duration;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
@@ -41,7 +40,7 @@ pub async fn run(args: TopArgs, env: &Env) -> anyhow::Result<()> {
     }
     let mut screen = fetch(&client, &path).await?;
     let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
-    if args.once || is_dumb || !std::io::stdout().is_terminal() {
+    if args.once || is_dumb || !output::is_terminal() {
         out!("{screen}");
         return Ok(());
     }

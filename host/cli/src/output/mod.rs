@@ -1,8 +1,9 @@
-//! Writes lines, tables and JSON to stdout.
+//! Writes lines, tables and JSON to stdout, and diagnostics to stderr.
 
 pub mod format;
 pub mod table;
 
+use crate::{capture, secrets};
 use headwater_node_api::Exit;
 use serde_json::Value;
 use std::fmt;
@@ -21,7 +22,7 @@ pub(crate) fn line(text: fmt::Arguments<'_>) {
 
 /// Prints the contents of a file: escaped in a terminal, and otherwise byte for byte.
 pub(crate) fn print_file(text: &str) {
-    if std::io::stdout().is_terminal() {
+    if is_terminal() {
         text.lines().for_each(|line| out!("{line}"));
     } else {
         write(text);
@@ -38,10 +39,30 @@ pub(crate) fn redraw(text: &str) {
     write(&format!("\x1b[H{WRAP_OFF}{lines}{NEXT_LINE}\x1b[J{WRAP_ON}"));
 }
 
-fn write(text: &str) {
+/// Prints a line to stderr, without credentials.
+pub(crate) fn diagnostic(text: fmt::Arguments<'_>) {
+    let line = secrets::hide(&text.to_string()) + "\n";
+    if !capture::stderr(&line) {
+        headwater_env::stderr::write(line.as_bytes());
+    }
+}
+
+/// Whether stdout is a terminal.
+pub(crate) fn is_terminal() -> bool {
+    !capture::is_active() && std::io::stdout().is_terminal()
+}
+
+/// Writes bytes to stdout as they are, and flushes them.
+pub(crate) fn write_bytes(bytes: &[u8]) -> std::io::Result<()> {
+    if capture::stdout(bytes) {
+        return Ok(());
+    }
     let mut stdout = std::io::stdout().lock();
-    let Err(error) = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) else { return };
-    drop(stdout);
+    stdout.write_all(bytes).and_then(|()| stdout.flush())
+}
+
+fn write(text: &str) {
+    let Err(error) = write_bytes(text.as_bytes()) else { return };
     if error.kind() == ErrorKind::BrokenPipe {
         std::process::exit(Exit::Done as i32);
     }

@@ -3,7 +3,7 @@
 use super::manage::print_active;
 use crate::client::{AdminClient, decode};
 use crate::output::format::{cell, sanitize};
-use crate::output::{out, print_json};
+use crate::output::{self, out, print_json};
 use crate::rehearsal::{self, Attempt, PROGRESS_INTERVAL, outages, render};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
@@ -13,7 +13,7 @@ use headwater_node_api::policies::{self, ActivateRequest, FailureMode, PolicyLis
 use headwater_node_api::rehearsal::{Rehearsal, RehearsalRequest};
 use headwater_node_api::values::show_duration;
 use serde_json::Value;
-use std::io::{IsTerminal, stdin, stdout};
+use std::io::{IsTerminal, stdin};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -127,7 +127,7 @@ pub async fn rehearse_and_activate(
         ..ActivateRequest::default()
     };
 
-    let is_interactive = stdin().is_terminal() && stdout().is_terminal() && !as_json && !dry_run;
+    let is_interactive = stdin().is_terminal() && output::is_terminal() && !as_json && !dry_run;
     let blocks = !force && (check || is_interactive);
     // The native rule is the last resort. It breaks nothing and must wait for nothing.
     if request.digest == "native" && !dry_run && survive.is_none() {

@@ -2,12 +2,11 @@
 
 use crate::client::{AdminClient, decode};
 use crate::output::format::{sanitize, short_digest};
-use crate::output::{out, print_json};
+use crate::output::{self, out, print_json};
 use crate::paths;
 use headwater_node_api::policies::{ActivePolicy, PushQuery, PushedPolicy, RemovedPolicy, RollbackRequest};
 use http::Method;
 use serde_json::Value;
-use std::io::{IsTerminal, stdout};
 
 pub async fn push(
     client: &AdminClient,
@@ -66,7 +65,7 @@ pub fn print_active(body: &Value, shown: &[String], as_json: bool) -> anyhow::Re
         format!("{name}{version} is active on every node from log index {activated_index}")
     });
     // The message has the name. The digest is for scripts, and that of the native rule is only zeros.
-    if stdout().is_terminal() && !as_json {
+    if output::is_terminal() && !as_json {
         out!("{}", sanitize(&message));
     } else {
         print_result(body, &digest, &message, as_json);

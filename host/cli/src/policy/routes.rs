@@ -2,15 +2,14 @@
 
 use crate::client::{AdminClient, decode};
 use crate::output::format::{cell, plural, sanitize};
-use crate::output::{out, print_json, print_table};
+use crate::output::{self, out, print_json, print_table};
 use headwater_node_api::routes::{PolicyRoutes, RouteDecision, last_seen};
-use std::io::{IsTerminal, stdout};
 
 /// More would scroll the rejections out of sight.
 const TERMINAL_ROWS: usize = 40;
 
 pub async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
-    let is_cut = stdout().is_terminal() && !as_json;
+    let is_cut = output::is_terminal() && !as_json;
     let query = if is_cut { format!("?limit={TERMINAL_ROWS}") } else { String::new() };
     let body = client.get(&format!("/admin/policy-routes{query}")).await?;
     if as_json {

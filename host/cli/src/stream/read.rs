@@ -2,13 +2,12 @@
 
 use super::history::Start;
 use super::lifecycle::describe_closure;
-use crate::paths;
+use crate::{output, paths};
 use anyhow::Context;
 use headwater_client::{Chunk, CloseReason, ErrorKind, NOW, Reader, START, Stream};
 use headwater_env::{Backoff, Env};
 use parking_lot::Mutex;
 use serde_json::value::RawValue;
-use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::Interest;
@@ -141,14 +140,14 @@ async fn print_all(mut reader: Reader, resume_offset: &Mutex<String>) -> anyhow:
 
 /// Copies a chunk to stdout, with one line per JSON message. Returns false on a broken pipe.
 fn print(chunk: &Chunk) -> anyhow::Result<bool> {
-    let mut out = std::io::stdout();
     let written = if chunk.is_json {
         let messages: Vec<&RawValue> = chunk.messages()?;
-        messages.iter().try_for_each(|message| writeln!(out, "{}", one_line(message.get())))
+        let lines: String = messages.iter().map(|message| one_line(message.get()) + "\n").collect();
+        output::write_bytes(lines.as_bytes())
     } else {
-        out.write_all(&chunk.data)
+        output::write_bytes(&chunk.data)
     };
-    match written.and_then(|()| out.flush()) {
+    match written {
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(false),
         written => written.map(|()| true).context("cannot write to stdout"),
     }

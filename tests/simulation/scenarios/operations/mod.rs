@@ -1,6 +1,7 @@
 //! What an operator can see and repair.
 
 mod admin;
+mod commands;
 mod conditions;
 pub mod diagnosis;
 mod repairs;
