@@ -309,11 +309,13 @@ impl Request<'_> {
                 hops: Vec::new(),
             })
         };
-        tokio::time::timeout(self.limit, exchange)
+        let response = tokio::time::timeout(self.limit, exchange)
             .await
             .map_err(|_| anyhow::Error::new(TimedOut(self.limit)))
             .and_then(|response| response)
-            .with_context(|| format!("{} {url}", self.method))
+            .with_context(|| format!("{} {url}", self.method));
+        crate::exchanges::record(&self.method, url, &self.body, &response);
+        response
     }
 }
 

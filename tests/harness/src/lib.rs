@@ -19,6 +19,7 @@ pub mod checker;
 pub mod churn;
 pub mod cluster;
 pub mod dev;
+mod exchanges;
 pub mod history;
 pub mod http;
 pub mod load;

@@ -1,5 +1,6 @@
-//! Runs the body of a test with a timeout, and prints the nodes' logs when it fails.
+//! Runs the body of a test with a timeout, and prints its last requests and the nodes' logs when it fails.
 
+use crate::exchanges;
 use anyhow::{Context, Result};
 use std::cell::RefCell;
 use std::fs;
@@ -17,11 +18,12 @@ const LINES: usize = 60;
 const TIMEOUT: Duration = Duration::from_secs(4 * 60);
 const LONG_TIMEOUT: Duration = Duration::from_secs(2 * 60 * 60);
 
-/// Runs one test. If it passes, its clusters' directories are deleted. If it fails, they are kept and the end
-/// of each log is printed.
+/// Runs one test. If it passes, its clusters' directories are deleted. If it fails, they are kept, and its last
+/// requests and the end of each log are printed.
 pub fn run(test: impl Future<Output = Result<()>>) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.expect("cannot start a runtime");
+    exchanges::start_recording();
     let mut cleanup = Cleanup { passed: false };
     match runtime.block_on(with_timeout(test)) {
         Ok(()) => cleanup.passed = true,
@@ -48,6 +50,11 @@ struct Cleanup {
 
 impl Drop for Cleanup {
     fn drop(&mut self) {
+        let requests = exchanges::take();
+        if !self.passed {
+            println!("--- the test's last requests\n{}", requests.join("\n"));
+        }
+
         for dir in DIRECTORIES.take() {
             if self.passed {
                 let _ = fs::remove_dir_all(&dir);
