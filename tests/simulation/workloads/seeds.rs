@@ -51,6 +51,22 @@ pub const REPLIES: Workload = Workload { simulate: replies::simulate, test: "a_f
 pub const DATABASE_FAILOVER: Workload =
     Workload { simulate: database_failover::simulate, test: "a_few_database_failovers_pass" };
 
+const OTHER_WORKLOADS: [Workload; 13] = [
+    ANY_NODE,
+    NO_RETRY,
+    AVAILABILITY,
+    FLEET,
+    CONTAINERS,
+    DISASTER,
+    WAL_STORES,
+    CONSTRAINTS,
+    OUTAGES,
+    REVIVALS,
+    WRONG_STORE,
+    REPLIES,
+    DATABASE_FAILOVER,
+];
+
 fn seeds(first: u64, count: u64) -> Range<u64> {
     let variable = |name, default| std::env::var(name).map_or(default, |value| value.parse().expect(name));
     let first = variable("HEADWATER_SEED", first);
@@ -152,17 +168,26 @@ fn a_few_database_failovers_pass() {
     run_here(DATABASE_FAILOVER, seeds(1, 4));
 }
 
+/// Runs seeds in this process. Unless the variables choose the seeds, the last one must also give the same trace in a
+/// process of its own, so a trace can depend neither on the process nor on what ran before it.
 fn run_here(workload: Workload, seeds: Range<u64>) {
     let trace_dir = std::env::var_os("HEADWATER_TRACE_DIR");
+    let compared = std::env::var_os("HEADWATER_SEED").is_none().then(|| seeds.end - 1);
     let mut failed = Vec::new();
     for seed in seeds {
-        let report = (workload.simulate)(seed, Options { trace: trace_dir.is_some(), bug: None });
+        let trace = trace_dir.is_some() || compared == Some(seed);
+        let report = (workload.simulate)(seed, Options { trace, bug: None });
         if let Some(dir) = &trace_dir {
             std::fs::create_dir_all(dir).unwrap();
             std::fs::write(Path::new(dir).join(format!("{seed}.trace")), report.trace.join("\n")).unwrap();
         }
         match report.result {
-            Ok(()) => println!("seed {seed} passed"),
+            Ok(()) => {
+                println!("seed {seed} passed");
+                if compared == Some(seed) {
+                    assert_same_trace(workload, seed, &report.trace);
+                }
+            }
             Err(error) => {
                 eprintln!(
                     "seed {seed} failed: {error:#}\nreplay: {}",
@@ -282,35 +307,56 @@ fn run_in_parallel(workload: Workload, seeds: Range<u64>) {
     assert!(failed.is_empty(), "failed batches: {failed:?}");
 }
 
-/// Runs the seeds in ascending order in a child process and in descending order in this one, so a trace
-/// can depend neither on the process nor on what ran before it.
-fn assert_reproducible(seeds: Range<u64>) {
+/// Runs the seed in a child process, and compares its trace with `ours`.
+fn assert_same_trace(workload: Workload, seed: u64, ours: &[String]) {
     let dir = tempfile::tempdir().unwrap();
-    run_in_child(CHAOS, seeds.clone(), Some(dir.path())).unwrap_or_else(|output| panic!("{output}"));
-    for seed in seeds.rev() {
-        let ours = simulate(seed, Options { trace: true, bug: None }).trace;
-        let theirs = std::fs::read_to_string(dir.path().join(format!("{seed}.trace"))).unwrap();
-        for (index, (ours, theirs)) in ours.iter().zip(theirs.lines()).enumerate() {
-            assert_eq!(ours, theirs, "the traces of seed {seed} diverge at event {index}");
+    run_in_child(workload, seed..seed + 1, Some(dir.path())).unwrap_or_else(|output| panic!("{output}"));
+    let theirs = std::fs::read_to_string(dir.path().join(format!("{seed}.trace"))).unwrap();
+
+    for (index, (ours, theirs)) in ours.iter().zip(theirs.lines()).enumerate() {
+        assert_eq!(ours, theirs, "the traces of seed {seed} diverge at event {index}");
+    }
+    assert_eq!(ours.len(), theirs.lines().count(), "the traces of seed {seed} differ in length");
+    for kind in [" net ", " disk ", " store "] {
+        assert!(theirs.contains(kind), "seed {seed} recorded no{kind}events");
+    }
+    println!("seed {seed}: {} identical events", ours.len());
+}
+
+/// Returns the seed's trace, which must be the same in a process of its own.
+fn reproduce(workload: Workload, seed: u64) -> Vec<String> {
+    let trace = (workload.simulate)(seed, Options { trace: true, bug: None }).trace;
+    assert_same_trace(workload, seed, &trace);
+    trace
+}
+
+/// Also checks that the traces cover faults, responses and the seed's form of WAL.
+fn assert_chaos_is_reproducible(seeds: Range<u64>) {
+    for seed in seeds {
+        let trace = reproduce(CHAOS, seed).join("\n");
+        for kind in [" fault ", " history "] {
+            assert!(trace.contains(kind), "seed {seed} recorded no{kind}events");
         }
-        assert_eq!(ours.len(), theirs.lines().count(), "the traces of seed {seed} differ in length");
-        for kind in [" net ", " disk ", " store ", " fault ", " history "] {
-            assert!(theirs.contains(kind), "seed {seed} recorded no{kind}events");
-        }
-        assert_eq!(theirs.contains(&format!(" sync {SHARED_MOUNT}/")), wal_of(seed) == Wal::Files);
-        assert_eq!(theirs.contains(" put wal/"), wal_of(seed) == Wal::Objects);
-        println!("seed {seed}: {} identical events", ours.len());
+        assert_eq!(trace.contains(&format!(" sync {SHARED_MOUNT}/")), wal_of(seed) == Wal::Files);
+        assert_eq!(trace.contains(" put wal/"), wal_of(seed) == Wal::Objects);
     }
 }
 
 #[test]
 fn a_seed_gives_the_same_trace_in_two_processes() {
-    assert_reproducible(5..7);
+    assert_chaos_is_reproducible(5..7);
 }
 
 #[test]
 #[ignore = "long"]
 fn many_seeds_give_the_same_trace_in_two_processes() {
     let first = seeds(1, 0).start;
-    assert_reproducible(first..first + 20);
+    assert_chaos_is_reproducible(first..first + 20);
+
+    for workload in OTHER_WORKLOADS {
+        println!("{}", workload.test);
+        for seed in first..first + 5 {
+            reproduce(workload, seed);
+        }
+    }
 }
