@@ -4,7 +4,7 @@
 use crate::common::three_nodes;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::raw::{Head, Raw};
-use headwater_harness::{Node, is_long, placed_stream, run};
+use headwater_harness::{Node, placed_stream, run};
 
 const STREAM: &str = "/htp03/heads";
 
@@ -65,94 +65,6 @@ fn oversized_heads_get_a_problem_response() {
             ensure!(send(nodes[0], &head).await?.status == 200);
             ensure!(send(nodes[1], &head).await?.status == 307);
         }
-        Ok(())
-    });
-}
-
-/// Cases: HTP-03.
-#[test]
-fn each_field_has_its_own_limit() {
-    run(async {
-        let cluster = &three_nodes().await?;
-        let stream = "/htp03/fields";
-        let owner = placed_stream(cluster, cluster.node(2), stream).await?;
-        let own = cluster.node(owner);
-        let typed = "content-type: application/octet-stream\r\n";
-        let producer = |id: &str, seq: &str| {
-            format!("{typed}producer-id: {id}\r\nproducer-epoch: 0\r\nproducer-seq: {seq}\r\n")
-        };
-        let long = |length: usize| "p".repeat(length);
-        let post = |headers: &str| {
-            format!("POST {stream} HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n{headers}\r\nx").into_bytes()
-        };
-        for (what, headers, status) in [
-            ("a content type of 4 KB", format!("content-type: a/{}\r\n", long(4 << 10)), 400),
-            ("an invalid content type", "content-type: a;b\r\n".to_owned(), 400),
-            ("a content type twice", format!("{typed}{typed}"), 400),
-            ("a content type with a carriage return", "content-type: a/b\rc: d\r\n".to_owned(), 400),
-            ("a producer of 64 KB", producer(&long(64 << 10), "0"), 400),
-            ("a non-ASCII producer id", producer("\u{e9}", "0"), 400),
-            ("a sequence number twice", format!("{}producer-seq: 0\r\n", producer("p", "0")), 400),
-            ("a Stream-Seq of 64 KB", format!("{typed}stream-seq: {}\r\n", long(64 << 10)), 400),
-            ("a charset", "content-type: application/octet-stream; charset=x\r\n".to_owned(), 204),
-            ("a producer of 1 KB", producer(&long(1 << 10), "0"), 200),
-            ("a Stream-Seq of 1 KB", format!("{typed}stream-seq: {}\r\n", long(1 << 10)), 204),
-        ] {
-            let response = send(own, &post(&headers)).await.context(what)?;
-            ensure!(response.status == status, "{what}: {response:?}");
-        }
-        headwater_harness::reads_everywhere(cluster, stream, format!("first of {stream}\nxxx").as_bytes())
-            .await
-    });
-}
-
-/// A stream tracks a limited number of producers. They are stored in its objects, never in the metadata.
-///
-/// Cases: HTP-03.
-#[test]
-fn producers_over_the_limit_are_rejected() {
-    run(async {
-        // A stream is full at 10,000 producers, or earlier at 1 MiB of ids.
-        let (limit, width) = if is_long() { (10_000, 32) } else { (1_024, 1_024) };
-        let id = move |number: usize| format!("{number:0width$}");
-        let cluster = headwater_harness::cluster!().nodes(1).start().await?;
-        let node = cluster.node(1);
-        let stream = "/htp03/producers";
-        cluster.client().create(node.url(stream)).await?;
-        let lanes = (0..16).map(|lane| {
-            let (client, url) = (headwater_harness::Client::new(), node.url(stream));
-            tokio::spawn(async move {
-                let mut refused = Vec::new();
-                for number in (lane..limit + 100).step_by(16) {
-                    let append = client.post(&url).content_type("application/octet-stream").body("x");
-                    let append = append.header("producer-id", &id(number));
-                    let append = append.header("producer-epoch", "0").header("producer-seq", "0");
-                    let response = append.send().await?;
-                    match response.status.as_u16() {
-                        200 => {}
-                        429 => refused.push(number),
-                        _ => anyhow::bail!("{}", response.describe()),
-                    }
-                }
-                anyhow::Ok(refused)
-            })
-        });
-        let lanes: Vec<_> = lanes.collect();
-        let mut refused = 0;
-        for lane in lanes {
-            refused += lane.await??.len();
-        }
-        ensure!(refused == 100, "{refused} producers were refused");
-        // Appends without a producer, or from a known one, still succeed.
-        cluster.client().append(node.url(stream), "y").await?;
-        let read = cluster.client().read_all(&node.url(stream)).await?;
-        ensure!(read.len() == limit + 1, "{} bytes are stored", read.len());
-        node.restart_hard().await?;
-        node.wait_ready().await?;
-        let again =
-            cluster.client().post(node.url(stream)).content_type("application/octet-stream").body("x");
-        let again = again.header("producer-id", &id(0));
-        again.header("producer-epoch", "0").header("producer-seq", "0").send().await?.expect(204)?;
         Ok(())
     });
 }

@@ -15,6 +15,7 @@ mod membership;
 mod network;
 mod operations;
 mod policies;
+mod protocol;
 mod reads;
 mod recovery;
 mod requests;

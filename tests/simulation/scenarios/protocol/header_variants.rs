@@ -1,13 +1,15 @@
 //! Request headers as proxies and client libraries spell them.
 
+use super::common::{other_than, placed_stream, start};
+use crate::harness::{CLIENT_PORT, Cluster};
+use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
-use headwater_harness::raw::{Head, Raw, request};
-use headwater_harness::{Node, placed_stream, run};
+use headwater_harness::raw::{Head, request};
 
 /// Sends a request with one header for each line of `headers`.
-async fn send(node: &Node, method: &str, target: &str, headers: &str) -> Result<Head> {
+async fn send(cluster: &Cluster, node: u64, method: &str, target: &str, headers: &str) -> Result<Head> {
     let headers: Vec<_> = headers.lines().filter_map(|line| line.split_once(':')).collect();
-    let mut raw = Raw::connect(&node.base()).await?;
+    let mut raw = cluster.socket(node, CLIENT_PORT).await?;
     raw.send(request(method, target, &headers, b"")).await?;
     raw.head().await
 }
@@ -28,10 +30,10 @@ const ORIGINS: &[(&str, &str)] = &[
 
 #[test]
 fn location_has_the_origin_that_the_client_used() {
-    run(async {
-        let cluster = headwater_harness::cluster!().nodes(1).start().await?;
+    scenario(async |cluster| {
+        start(cluster, 1).await?;
         for (name, (headers, origin)) in ORIGINS.iter().enumerate() {
-            let created = send(cluster.node(1), "PUT", &format!("/{name}"), headers).await?;
+            let created = send(cluster, 1, "PUT", &format!("/{name}"), headers).await?;
             assert_eq!(created.header("location"), Some(&*format!("{origin}/{name}")), "{headers}");
         }
         Ok(())
@@ -40,10 +42,10 @@ fn location_has_the_origin_that_the_client_used() {
 
 #[test]
 fn lists_parameters_and_empty_values_are_understood() {
-    run(async {
-        let cluster = headwater_harness::cluster!().nodes(2).slow_eviction().start().await?;
-        let owner = cluster.node(placed_stream(&cluster, cluster.node(1), "/s").await?);
-        let (other, sse) = (cluster.other_than(owner.id())?, "/s?offset=-1&live=sse");
+    scenario(async |cluster| {
+        start(cluster, 2).await?;
+        let owner = placed_stream(cluster, 1, "/s").await?;
+        let (other, sse) = (other_than(cluster, owner), "/s?offset=-1&live=sse");
         let mut failures = Vec::new();
         for (node, method, target, headers, status) in [
             // An event source is forwarded instead of redirected.
@@ -57,14 +59,14 @@ fn lists_parameters_and_empty_values_are_understood() {
             (owner, "PUT", "/c", "content-encoding: identity, Identity", 201),
             (owner, "PUT", "/d", "content-encoding: identity, gzip", 415),
         ] {
-            let actual = send(node, method, target, headers).await?.status;
+            let actual = send(cluster, node, method, target, headers).await?.status;
             if actual != status {
                 failures.push((headers, actual));
             }
         }
         ensure!(failures.is_empty(), "unexpected statuses: {failures:?}");
         let lines = "access-control-request-headers: a\naccess-control-request-headers: b";
-        let preflight = send(owner, "OPTIONS", "/s", lines).await?;
+        let preflight = send(cluster, owner, "OPTIONS", "/s", lines).await?;
         assert_eq!(preflight.header("access-control-allow-headers"), Some("a,b"));
         Ok(())
     });

@@ -1,14 +1,16 @@
 //! A cache must revalidate every URL that a re-created stream also accepts.
 
+use super::common::start;
+use crate::harness::url;
+use crate::scenarios::scenario;
 use anyhow::{Context, ensure};
-use headwater_harness::run;
 
 #[test]
 fn reads_from_the_start_and_from_inherited_offsets_are_revalidated() {
-    run(async {
-        let cluster = headwater_harness::cluster!().nodes(1).start().await?;
-        let (client, fork) = (cluster.client(), cluster.url(1, "/fork"));
-        let source = client.create(cluster.url(1, "/source")).await?;
+    scenario(async |cluster| {
+        start(cluster, 1).await?;
+        let (client, fork) = (cluster.client(), url(1, "/fork"));
+        let source = client.create(url(1, "/source")).await?;
         let inherited = source.next_offset().context("no offset")?;
         let create = async |body: &'static str| {
             client.put(&fork).header("stream-forked-from", "/source").follow().await?.expect(201)?;

@@ -1,9 +1,9 @@
 //! A body's length must be unambiguous, so that a proxy and the server agree on it.
 
-use crate::common::three_nodes;
+use super::common::start;
+use crate::harness::{CLIENT_PORT, url};
+use crate::scenarios::scenario;
 use anyhow::ensure;
-use headwater_harness::raw::Raw;
-use headwater_harness::run;
 
 const NAME: &str = "/framing/ambiguous";
 
@@ -11,15 +11,16 @@ const NAME: &str = "/framing/ambiguous";
 /// that follow are not parsed as a request.
 #[test]
 fn content_length_with_transfer_encoding_is_rejected() {
-    run(async {
-        let cluster = &three_nodes().await?;
-        let node = cluster.node(1);
-        cluster.client().create(node.url(NAME)).await?;
-        let before = node.admin().metric("headwater_http_ambiguous_heads_total").await?;
+    scenario(async |cluster| {
+        start(cluster, 3).await?;
+        let client = cluster.client();
+        let node = 1;
+        client.create(url(node, NAME)).await?;
+        let before = cluster.api(node).metric("headwater_http_ambiguous_heads_total").await?;
         let length = "Content-Length: 6";
         let chunked = "Transfer-Encoding: chunked";
         for (first, second) in [(length, chunked), (chunked, length)] {
-            let mut raw = Raw::connect(&node.base()).await?;
+            let mut raw = cluster.socket(node, CLIENT_PORT).await?;
             let head =
                 format!("POST {NAME} HTTP/1.1\r\nHost: a\r\nContent-Type: application/octet-stream\r\n");
             raw.send(format!("{head}{first}\r\n{second}\r\n\r\n0\r\n\r\n")).await?;
@@ -30,9 +31,9 @@ fn content_length_with_transfer_encoding_is_rejected() {
             let after = String::from_utf8_lossy(raw.unread()).into_owned();
             ensure!(!after.contains("HTTP/1.1"), "the bytes that followed got a response: {after}");
         }
-        let after = node.admin().metric("headwater_http_ambiguous_heads_total").await?;
+        let after = cluster.api(node).metric("headwater_http_ambiguous_heads_total").await?;
         ensure!(after >= before + 2.0, "counted {before}, then {after}");
-        let read = cluster.client().read_all(&node.url(NAME)).await?;
+        let read = client.read_all(&url(node, NAME)).await?;
         ensure!(read.is_empty(), "something was appended: {read:?}");
         Ok(())
     });
@@ -42,38 +43,38 @@ fn content_length_with_transfer_encoding_is_rejected() {
 /// after it are a request, so a head with two body lengths could hide there.
 #[test]
 fn line_feeds_in_trailers_are_rejected() {
-    run(async {
-        let cluster = &three_nodes().await?;
+    scenario(async |cluster| {
+        start(cluster, 3).await?;
         let stream = "/framing/trailers";
-        cluster.client().create(cluster.url(1, stream)).await?;
+        cluster.client().create(url(1, stream)).await?;
         let head = format!("POST {stream} HTTP/1.1\r\nHost: a\r\nContent-Type: application/octet-stream\r\n");
         let chunked = "Transfer-Encoding: chunked\r\n";
         let hiding = "x: y\n\nP / H\nContent-Length: 1000\n\n\r\n\r\n";
         let mut refused = 0;
-        for node in cluster.nodes() {
-            let mut raw = Raw::connect(&node.base()).await?;
+        for node in cluster.running() {
+            let mut raw = cluster.socket(node, CLIENT_PORT).await?;
             let hidden = format!("{head}Content-Length: 6\r\n{chunked}\r\n1\r\n!\r\n0\r\n\r\n");
             raw.send(format!("{head}{chunked}\r\n5\r\nhello\r\n0\r\n{hiding}{hidden}")).await?;
             // A node that is not the owner redirects without reading the body.
             let response = raw.head().await?;
-            ensure!([307, 400].contains(&response.status), "node {}: {response:?}", node.id());
+            ensure!([307, 400].contains(&response.status), "node {node}: {response:?}");
             refused += usize::from(response.status == 400);
-            ensure!(raw.closes().await, "node {}: the connection stays open", node.id());
+            ensure!(raw.closes().await, "node {node}: the connection stays open");
             let after = String::from_utf8_lossy(raw.unread()).into_owned();
             ensure!(!after.contains("HTTP/1.1"), "the bytes that followed got a response: {after}");
         }
         ensure!(refused > 0, "no node read the body");
-        headwater_harness::reads_everywhere(cluster, stream, b"").await
+        cluster.expect_content(stream, "").await
     });
 }
 
 /// Heads that hyper accepts but other parsers may read differently, and bodies that would be stored still encoded.
 #[test]
 fn ambiguous_heads_are_rejected() {
-    run(async {
-        let cluster = &three_nodes().await?;
+    scenario(async |cluster| {
+        start(cluster, 3).await?;
         let stream = "/framing/heads";
-        cluster.client().create(cluster.url(1, stream)).await?;
+        cluster.client().create(url(1, stream)).await?;
         let typed = "content-type: application/octet-stream\r\n";
         let sized = "content-length: 5\r\n\r\nhello";
         let chunks = "\r\n5\r\nhello\r\n0\r\n\r\n";
@@ -89,13 +90,13 @@ fn ambiguous_heads_are_rejected() {
             ),
             ("a compressed body", format!("host: a\r\ncontent-encoding: gzip\r\n{sized}"), 415),
         ] {
-            for node in cluster.nodes() {
-                let mut raw = Raw::connect(&node.base()).await?;
+            for node in cluster.running() {
+                let mut raw = cluster.socket(node, CLIENT_PORT).await?;
                 raw.send(format!("POST {stream} HTTP/1.1\r\n{typed}{rest}")).await?;
                 let response = raw.head().await?;
-                ensure!(response.status == status, "{what} at node {}: {response:?}", node.id());
+                ensure!(response.status == status, "{what} at node {node}: {response:?}");
             }
         }
-        headwater_harness::reads_everywhere(cluster, stream, b"").await
+        cluster.expect_content(stream, "").await
     });
 }

@@ -1,21 +1,20 @@
 //! Requests that the specification does not define, but that programs written for the reference server send.
 
-use anyhow::{Context, Result};
-use headwater_harness::{Cluster, eventually, run};
+use super::common::start;
+use crate::harness::url;
+use crate::scenarios::scenario;
+use anyhow::Context;
+use headwater_harness::eventually;
 use serde_json::json;
 
 /// The offset at which every stream of the reference server starts.
 const ORIGIN: &str = "0000000000000000_0000000000000000";
 
-async fn one_node() -> Result<Cluster> {
-    headwater_harness::cluster!().nodes(1).slow_eviction().start().await
-}
-
 #[test]
 fn live_false_is_a_catch_up_read() {
-    run(async {
-        let cluster = one_node().await?;
-        let (client, url) = (cluster.client(), cluster.url(1, "/events"));
+    scenario(async |cluster| {
+        start(cluster, 1).await?;
+        let (client, url) = (cluster.client(), url(1, "/events"));
         client.create(&url).await?;
         let appended = client.append(&url, "one").await?;
         let tail = appended.next_offset().context("no offset")?;
@@ -33,9 +32,9 @@ fn live_false_is_a_catch_up_read() {
 
 #[test]
 fn the_zero_offset_is_the_first_retained_position() {
-    run(async {
-        let cluster = one_node().await?;
-        let (client, url) = (cluster.client(), cluster.url(1, "/events"));
+    scenario(async |cluster| {
+        start(cluster, 1).await?;
+        let (client, url) = (cluster.client(), url(1, "/events"));
         client.create(&url).await?;
         let appended = client.append(&url, "one,").await?;
         let second = appended.next_offset().context("no offset")?;
@@ -58,11 +57,11 @@ fn the_zero_offset_is_the_first_retained_position() {
 
 #[test]
 fn acknowledging_the_zero_offset_leaves_the_data_pending() {
-    run(async {
-        let cluster = one_node().await?;
+    scenario(async |cluster| {
+        start(cluster, 1).await?;
         let client = cluster.client();
-        let (stream, subscription) = (cluster.url(1, "/job"), cluster.url(1, "/__ds/subscriptions/workers"));
-        client.put(cluster.url(1, "/wake")).content_type("application/json").send().await?.expect(201)?;
+        let (stream, subscription) = (url(1, "/job"), url(1, "/__ds/subscriptions/workers"));
+        client.put(url(1, "/wake")).content_type("application/json").send().await?.expect(201)?;
         client.create(&stream).await?;
         let spec = json!({ "type": "pull-wake", "streams": ["job"], "wake_stream": "wake", "lease_ttl_ms": 600_000 });
         client.put(&subscription).body(spec.to_string()).send().await?.expect(201)?;

@@ -1,12 +1,16 @@
 //! Idempotent producers whose requests are reordered, duplicated and sent through different nodes.
 
-use crate::common::{three_nodes, transferred};
+use super::common::{add_latency, start};
+use crate::harness::{CLIENT_PORT, Cluster, NODES, machine, next, sleep_ms, url};
+use crate::scenarios::scenario;
 use anyhow::{Context, Result, bail, ensure};
-use headwater_harness::{Client, Cluster, Response, run, scale};
+use futures_util::future::try_join_all;
+use headwater_harness::{Client, Response, scale};
+use hyper::client::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 use tokio::task::JoinSet;
 
 async fn send(client: &Client, url: &str, id: &str, epoch: &str, seq: &str, body: &str) -> Result<Response> {
@@ -29,7 +33,7 @@ async fn deliver(client: &Client, url: &str, epoch: u64, seq: u64, sent: &Atomic
             }
             403 => return Ok(false),
             // The stream is changing owners. A retry is safe.
-            503 => tokio::time::sleep(Duration::from_millis(20)).await,
+            503 => sleep_ms(20).await,
             409 => {
                 let expected = response
                     .header("producer-expected-seq")
@@ -38,7 +42,7 @@ async fn deliver(client: &Client, url: &str, epoch: u64, seq: u64, sent: &Atomic
                 let received =
                     response.header("producer-received-seq").context("no Producer-Received-Seq")?;
                 ensure!(expected < seq && received == seq.to_string(), "{}", response.describe());
-                tokio::task::yield_now().await;
+                sleep_ms(1).await;
             }
             _ => bail!("{}", response.describe()),
         }
@@ -48,12 +52,12 @@ async fn deliver(client: &Client, url: &str, epoch: u64, seq: u64, sent: &Atomic
 /// Keeps five batches in flight through varying nodes, and sends every fifth twice. The first batch starts the
 /// epoch, so it is stored before the others are sent.
 async fn pipeline(cluster: &Cluster, stream: &str, epoch: u64, batches: u64) -> Result<()> {
-    let urls: Vec<String> = cluster.nodes().iter().map(|node| node.url(stream)).collect();
+    let urls: Vec<String> = NODES.map(|node| url(node, stream)).into();
     let (next, sent) = (Arc::new(AtomicU64::new(1)), Arc::new(AtomicU64::new(0)));
-    ensure!(deliver(cluster.client(), &urls[0], epoch, 0, &sent).await?, "the first batch is not new");
+    ensure!(deliver(&cluster.client(), &urls[0], epoch, 0, &sent).await?, "the first batch is not new");
     let mut lanes = JoinSet::new();
     for lane in 0..5 {
-        let (urls, next, sent, client) = (urls.clone(), next.clone(), sent.clone(), Client::new());
+        let (urls, next, sent, client) = (urls.clone(), next.clone(), sent.clone(), cluster.client());
         lanes.spawn(async move {
             let mut new = 0;
             loop {
@@ -65,6 +69,8 @@ async fn pipeline(cluster: &Cluster, stream: &str, epoch: u64, batches: u64) -> 
                 new += u64::from(deliver(&client, one, epoch, seq, &sent).await?);
                 let again = seq % 5 == 0 && deliver(&client, other, epoch, seq, &sent).await?;
                 ensure!(!again, "batch {seq} was stored twice");
+                // Makes the batches outlast two transfers.
+                sleep_ms(3).await;
             }
         });
     }
@@ -80,20 +86,15 @@ async fn pipeline(cluster: &Cluster, stream: &str, epoch: u64, batches: u64) -> 
 /// Cases: HTP-09.
 #[test]
 fn pipelined_batches_are_stored_once_in_order() {
-    run(async {
-        let cluster = &three_nodes().await?;
+    scenario(async |cluster| {
+        start(cluster, 3).await?;
+        add_latency(cluster);
         let batches = scale("HEADWATER_BATCHES", 500, 10_000);
         let stream = "/htp09/pipe";
-        cluster
-            .client()
-            .put(cluster.url(1, stream))
-            .content_type("text/plain")
-            .follow()
-            .await?
-            .expect(201)?;
+        cluster.client().put(url(1, stream)).content_type("text/plain").follow().await?.expect(201)?;
         let moving = async {
             for _ in 0..2 {
-                transferred(cluster, stream).await?;
+                cluster.move_to_next_node(stream).await?;
             }
             Ok(())
         };
@@ -101,8 +102,25 @@ fn pipelined_batches_are_stored_once_in_order() {
         pipeline(cluster, stream, 1, 20).await?;
         let line = |epoch: u64| move |seq: u64| format!("{epoch}.{seq}\n");
         let expected: String = (0..batches).map(line(0)).chain((0..20).map(line(1))).collect();
-        headwater_harness::reads_everywhere(cluster, stream, expected.as_bytes()).await
+        cluster.expect_content(stream, &expected).await
     });
+}
+
+/// A client with one HTTP/2 connection to each node.
+async fn http2_client(cluster: &Cluster) -> Result<Client> {
+    let mut senders = BTreeMap::new();
+    for node in NODES {
+        let authority = format!("{}:{CLIENT_PORT}", machine(node));
+        let connection = cluster.world.env("client").net.connect(&authority).await?;
+        let (sender, driver) = http2::handshake(TokioExecutor::new(), TokioIo::new(connection)).await?;
+        tokio::spawn(driver);
+        senders.insert(machine(node), sender);
+    }
+
+    Ok(Client::over(move |request| {
+        let sender = request.uri().host().and_then(|host| senders.get(host)).cloned();
+        Box::pin(async move { Ok(sender.context("unknown host")?.send_request(request).await?) })
+    }))
 }
 
 /// Sends groups of five in reverse order on one connection. An early batch waits for its turn.
@@ -110,48 +128,50 @@ fn pipelined_batches_are_stored_once_in_order() {
 /// Cases: HTP-09.
 #[test]
 fn reordered_http2_batches_are_stored_in_order() {
-    run(async {
-        let cluster = &three_nodes().await?;
+    scenario(async |cluster| {
+        start(cluster, 3).await?;
         let stream = "/htp09/http2";
-        let urls = cluster.ids().into_iter().map(|node| cluster.url(node, stream)).collect::<Vec<_>>();
+        let urls = NODES.map(|node| url(node, stream));
         cluster.client().put(&urls[1]).content_type("text/plain").follow().await?.expect(201)?;
-        let (client, sent) = (Client::http2(), AtomicU64::new(0));
+        let (client, sent) = (http2_client(cluster).await?, AtomicU64::new(0));
         ensure!(deliver(&client, &urls[0], 0, 0, &sent).await?, "the first batch is not new");
         let groups = 20;
         for group in 0..groups {
             let url = &urls[group % 3];
             let five = (1..=5).rev().map(|place| deliver(&client, url, 0, group as u64 * 5 + place, &sent));
-            let new = futures_util::future::try_join_all(five).await?;
+            let new = try_join_all(five).await?;
             ensure!(new == [true; 5], "{new:?} of the five batches of group {group} were new");
         }
         let batches = 1 + groups as u64 * 5;
-        let mut early = 0.0;
-        for node in cluster.nodes() {
-            early += node.admin().metric("headwater_stream_early_total").await?;
-        }
+        let early = cluster.metric_sum(&NODES, "headwater_stream_early_total").await?;
         ensure!(early > 0.0, "no batch arrived early");
         let expected: String = (0..batches).map(|seq| format!("0.{seq}\n")).collect();
-        headwater_harness::reads_everywhere(cluster, stream, expected.as_bytes()).await
+        cluster.expect_content(stream, &expected).await
     });
 }
 
 /// Cases: HTP-09.
 #[test]
 fn an_old_epoch_is_fenced() {
-    run(async {
-        let cluster = &three_nodes().await?;
+    scenario(async |cluster| {
+        start(cluster, 3).await?;
+        add_latency(cluster);
         let stream = "/htp09/epochs";
         let client = cluster.client();
-        client.put(cluster.url(2, stream)).content_type("text/plain").follow().await?.expect(201)?;
+        client.put(url(2, stream)).content_type("text/plain").follow().await?.expect(201)?;
         // The new epoch starts while requests of the old one are in flight. Each is either stored or rejected.
-        send(client, &cluster.url(1, stream), "p", "0", "0", "a\n").await?.expect(200)?;
+        send(&client, &url(1, stream), "p", "0", "0", "a\n").await?.expect(200)?;
         let old: Vec<_> = (1..=5u64)
             .map(|seq| {
-                let (client, url) = (Client::new(), cluster.url(1 + seq % 3, stream));
-                tokio::spawn(async move { send(&client, &url, "p", "0", &seq.to_string(), "old\n").await })
+                let (client, url) = (cluster.client(), url(1 + seq % 3, stream));
+                tokio::spawn(async move {
+                    sleep_ms(seq * 2).await;
+                    send(&client, &url, "p", "0", &seq.to_string(), "old\n").await
+                })
             })
             .collect();
-        let new = send(client, &cluster.url(3, stream), "p", "1", "0", "new\n").await?.expect(200)?;
+        sleep_ms(5).await;
+        let new = send(&client, &url(3, stream), "p", "1", "0", "new\n").await?.expect(200)?;
         ensure!(new.header("producer-epoch") == Some("1"), "{}", new.describe());
         let mut landed = 0;
         for request in old {
@@ -163,7 +183,7 @@ fn an_old_epoch_is_fenced() {
                 _ => bail!("{}", response.describe()),
             }
         }
-        let text = String::from_utf8(client.read_all(&cluster.url(1, stream)).await?.to_vec())?;
+        let text = String::from_utf8(client.read_all(&url(1, stream)).await?.to_vec())?;
         ensure!(text == format!("a\n{}new\n", "old\n".repeat(landed)), "{landed} were stored: {text:?}");
         Ok(())
     });
@@ -172,12 +192,13 @@ fn an_old_epoch_is_fenced() {
 /// Cases: HTP-09.
 #[test]
 fn every_node_validates_epochs_and_sequences() {
-    run(async {
-        let cluster = &three_nodes().await?;
-        for (turn, node) in cluster.nodes().iter().enumerate() {
-            let url = node.url(&format!("/htp09/codes/{turn}"));
-            let client = cluster.client();
-            let owned_by = cluster.node(1 + (turn as u64 + 1) % 3).url(&format!("/htp09/codes/{turn}"));
+    scenario(async |cluster| {
+        start(cluster, 3).await?;
+        let client = cluster.client();
+        for node in NODES {
+            let stream = format!("/htp09/codes/{node}");
+            let owned_by = url(next(node), &stream);
+            let url = url(node, &stream);
             client.put(owned_by).content_type("text/plain").follow().await?.expect(201)?;
             let most = ((1u64 << 53) - 1).to_string();
             let beyond = (1u64 << 53).to_string();
@@ -201,10 +222,10 @@ fn every_node_validates_epochs_and_sequences() {
                 (&most, &most, 409),
                 (&most, &beyond, 400),
             ] {
-                let response = send(client, &url, "p", epoch, seq, "x").await?;
+                let response = send(&client, &url, "p", epoch, seq, "x").await?;
                 ensure!(response.status == status, "{epoch}.{seq}: {}", response.describe());
             }
-            send(client, &url, "", "0", "0", "x").await?.expect(400)?;
+            send(&client, &url, "", "0", "0", "x").await?.expect(400)?;
             for lacks in ["producer-id", "producer-epoch", "producer-seq"] {
                 let mut append = client.post(&url).content_type("text/plain").body("x");
                 for name in ["producer-id", "producer-epoch", "producer-seq"] {
@@ -224,24 +245,26 @@ fn every_node_validates_epochs_and_sequences() {
 /// appends must form one chain, each starting at the offset that it expected.
 #[test]
 fn appends_require_the_expected_offset() {
-    run(async {
-        let cluster = &three_nodes().await?;
+    scenario(async |cluster| {
+        start(cluster, 3).await?;
+        add_latency(cluster);
+        let client = cluster.client();
         let stream = "/expected/chain";
-        let created =
-            cluster.client().put(cluster.url(1, stream)).content_type("text/plain").follow().await?;
+        let created = client.put(url(1, stream)).content_type("text/plain").follow().await?;
         let first = created.expect(201)?.next_offset().context("no offset")?.to_owned();
         let writers: Vec<_> = (0..4u64)
             .map(|writer| {
-                let (url, mut end) = (cluster.url(1 + writer % 3, stream), first.clone());
+                let (url, mut end) = (url(1 + writer % 3, stream), first.clone());
+                let client = client.clone();
                 tokio::spawn(async move {
-                    let (client, mut taken, mut refused) = (Client::new(), Vec::new(), 0);
+                    let (mut taken, mut refused) = (Vec::new(), 0);
                     while taken.len() < 25 {
                         let body = format!("{writer}.{};", taken.len());
                         let append = client.post(&url).content_type("text/plain").body(body.clone());
                         let response = append.header("stream-expected-offset", &end).follow().await?;
                         if response.status == 503 && response.header("retry-after").is_some() {
                             // The stream is changing owners, and nothing was stored.
-                            tokio::time::sleep(Duration::from_millis(20)).await;
+                            sleep_ms(20).await;
                             continue;
                         }
                         ensure!(matches!(response.status.as_u16(), 204 | 409), "{}", response.describe());
@@ -256,7 +279,7 @@ fn appends_require_the_expected_offset() {
                 })
             })
             .collect();
-        transferred(cluster, stream).await?;
+        cluster.move_to_next_node(stream).await?;
         let (mut links, mut refusals) = (BTreeMap::new(), 0);
         for writer in writers {
             let (taken, refused) = writer.await??;
@@ -271,15 +294,15 @@ fn appends_require_the_expected_offset() {
             end = next;
         }
         ensure!(links.is_empty(), "not part of the chain: {links:?}");
-        headwater_harness::reads_everywhere(cluster, stream, whole.as_bytes()).await?;
+        cluster.expect_content(stream, &whole).await?;
 
         // Another stream's offset does not match the tail, and only issued offsets are valid.
-        cluster.client().create(cluster.url(2, "/expected/other")).await?;
-        let other = cluster.client().head(cluster.url(2, "/expected/other")).follow().await?;
+        client.create(url(2, "/expected/other")).await?;
+        let other = client.head(url(2, "/expected/other")).follow().await?;
         let foreign = other.next_offset().context("no offset")?;
         for (wrong, status) in [(foreign, 409), ("-1", 400), ("now", 400), ("0", 400)] {
-            for node in cluster.nodes() {
-                let append = cluster.client().post(node.url(stream)).content_type("text/plain").body("x");
+            for node in cluster.running() {
+                let append = client.post(url(node, stream)).content_type("text/plain").body("x");
                 append.header("stream-expected-offset", wrong).follow().await?.expect(status)?;
             }
         }

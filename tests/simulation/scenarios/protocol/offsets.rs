@@ -1,10 +1,11 @@
 //! Offsets that were never issued, or that belong to another stream or to a deleted one of the same name. Every
 //! node rejects them in every read mode, and never returns old data.
 
-use crate::common::{three_nodes, transferred};
+use super::common::{exchange, placed_stream, start};
+use crate::harness::{CLIENT_PORT, Cluster, NODES, client_url, url};
+use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
-use headwater_harness::raw::{exchange, request};
-use headwater_harness::{Cluster, Node, run};
+use headwater_harness::raw::request;
 use serde_json::json;
 
 const MODES: [&str; 3] = ["", "&live=long-poll", "&live=sse"];
@@ -14,29 +15,29 @@ fn escaped(offset: &str) -> String {
 }
 
 /// The status of a read from this offset, after following a redirect to the owner.
-async fn read(cluster: &Cluster, node: &Node, stream: &str, offset: &str, mode: &str) -> Result<u16> {
+async fn read(cluster: &Cluster, node: u64, stream: &str, offset: &str, mode: &str) -> Result<u16> {
     let target = format!("{stream}?offset={offset}{mode}");
-    let (head, _) = exchange(&node.base(), "GET", &target, &[], b"").await?;
+    let (head, _) = exchange(cluster, node, "GET", &target, &[], b"").await?;
     if head.status != 307 {
         return Ok(head.status);
     }
     let location = head.header("location").context("a 307 without Location")?;
-    let owner = cluster.nodes().iter().find(|it| location.starts_with(&it.base())).context("no owner")?;
-    let (head, _) = exchange(&owner.base(), "GET", &target, &[], b"").await?;
+    let owner = NODES.into_iter().find(|it| location.starts_with(&client_url(*it))).context("no owner")?;
+    let (head, _) = exchange(cluster, owner, "GET", &target, &[], b"").await?;
     Ok(head.status)
 }
 
 async fn tail_of(cluster: &Cluster, stream: &str) -> Result<String> {
-    let head = cluster.client().head(cluster.url(1, stream)).follow().await?.expect(200)?;
+    let head = cluster.client().head(url(1, stream)).follow().await?.expect(200)?;
     Ok(head.next_offset().context("no offset")?.to_owned())
 }
 
 async fn refused_everywhere(cluster: &Cluster, stream: &str, offsets: &[(&str, String)]) -> Result<()> {
     for (what, offset) in offsets {
         for mode in MODES {
-            for node in cluster.nodes() {
+            for node in cluster.running() {
                 let status = read(cluster, node, stream, offset, mode).await?;
-                ensure!(status == 400, "{what}{mode} at node {}: {status}", node.id());
+                ensure!(status == 400, "{what}{mode} at node {node}: {status}");
             }
         }
     }
@@ -46,29 +47,29 @@ async fn refused_everywhere(cluster: &Cluster, stream: &str, offsets: &[(&str, S
 /// Cases: HTP-06.
 #[test]
 fn malformed_and_foreign_offsets_are_rejected() {
-    run(async {
-        let cluster = &three_nodes().await?;
+    scenario(async |cluster| {
+        start(cluster, 3).await?;
         let client = cluster.client();
         let stream = "/htp06/stream";
-        client.create(cluster.url(1, stream)).await?;
-        client.append(cluster.url(1, stream), "first").await?;
+        client.create(url(1, stream)).await?;
+        client.append(url(1, stream), "first").await?;
         let first = tail_of(cluster, stream).await?;
-        client.append(cluster.url(1, stream), "second").await?;
+        client.append(url(1, stream), "second").await?;
         let tail = tail_of(cluster, stream).await?;
         ensure!(first < tail && tail.len() <= 256, "{first} is not before {tail}");
 
         // Offsets of another stream, of a deleted stream with the same name, and from beyond a fork point.
         let (other, again, fork) = ("/htp06/other", "/htp06/again", "/htp06/fork");
-        client.create(cluster.url(2, other)).await?;
-        client.append(cluster.url(2, other), "first").await?;
+        client.create(url(2, other)).await?;
+        client.append(url(2, other), "first").await?;
         let foreign = tail_of(cluster, other).await?;
-        client.create(cluster.url(3, again)).await?;
-        client.append(cluster.url(3, again), "first").await?;
+        client.create(url(3, again)).await?;
+        client.append(url(3, again), "first").await?;
         let former = tail_of(cluster, again).await?;
-        client.delete(cluster.url(3, again)).follow().await?.expect(204)?;
-        client.create(cluster.url(3, again)).await?;
-        client.append(cluster.url(3, again), "first").await?;
-        let forking = client.put(cluster.url(1, fork)).header("stream-forked-from", stream);
+        client.delete(url(3, again)).follow().await?.expect(204)?;
+        client.create(url(3, again)).await?;
+        client.append(url(3, again), "first").await?;
+        let forking = client.put(url(1, fork)).header("stream-forked-from", stream);
         forking.header("stream-fork-offset", &first).follow().await?.expect(201)?;
 
         // Changing one digit gives an offset inside a record or beyond the tail.
@@ -97,13 +98,13 @@ fn malformed_and_foreign_offsets_are_rejected() {
         refused_everywhere(cluster, again, &[("a deleted stream's", former)]).await?;
         // A fork accepts the offsets that it inherits, but no later ones of its source, however long it grows.
         refused_everywhere(cluster, fork, &[("the source's tail", tail.clone())]).await?;
-        client.append(cluster.url(1, fork), "longer than what its source has").await?;
+        client.append(url(1, fork), "longer than what its source has").await?;
         refused_everywhere(cluster, fork, &[("the source's tail, within the fork's length", tail.clone())])
             .await?;
         refused_everywhere(cluster, stream, &[("the fork's tail", tail_of(cluster, fork).await?)]).await?;
         let trim = json!({ "before": tail });
-        cluster.node(1).admin().post(&format!("/admin/streams{fork}/trim"), &trim).await?.expect(400)?;
-        for node in cluster.nodes() {
+        cluster.api(1).post(&format!("/admin/streams{fork}/trim"), &trim).await?.expect(400)?;
+        for node in cluster.running() {
             ensure!(read(cluster, node, fork, &first, "").await? == 200);
             ensure!(
                 read(cluster, node, stream, &escaped(&first), "").await? == 200,
@@ -112,10 +113,10 @@ fn malformed_and_foreign_offsets_are_rejected() {
         }
 
         // A transfer changes neither which offsets are valid nor which are invalid.
-        transferred(cluster, stream).await?;
-        for node in cluster.nodes() {
+        cluster.move_to_next_node(stream).await?;
+        for node in cluster.running() {
             let rest =
-                client.get(node.url(&format!("{stream}?offset={first}"))).follow().await?.expect(200)?;
+                client.get(url(node, &format!("{stream}?offset={first}"))).follow().await?.expect(200)?;
             ensure!(rest.body == "second" && rest.next_offset() == Some(&tail), "{}", rest.describe());
         }
         refused_everywhere(cluster, stream, &bad[..4]).await
@@ -127,11 +128,11 @@ fn malformed_and_foreign_offsets_are_rejected() {
 /// Cases: HTP-06.
 #[test]
 fn long_polls_ignore_last_event_id() {
-    run(async {
-        let cluster = &three_nodes().await?;
+    scenario(async |cluster| {
+        start(cluster, 1).await?;
         let stream = "/htp06/events";
-        let owner = headwater_harness::placed_stream(cluster, cluster.node(2), stream).await?;
-        let mut raw = headwater_harness::raw::Raw::connect(&cluster.node(owner).base()).await?;
+        let owner = placed_stream(cluster, 1, stream).await?;
+        let mut raw = cluster.socket(owner, CLIENT_PORT).await?;
         let path = format!("{stream}?offset=-1&live=long-poll");
         raw.send(request("GET", &path, &[("last-event-id", "18446744073709551616")], b"")).await?;
         let head = raw.head().await?;
@@ -143,15 +144,17 @@ fn long_polls_ignore_last_event_id() {
 
 #[test]
 fn offsets_and_entity_tags_of_another_cluster_are_rejected() {
-    run(async {
-        let start = || headwater_harness::cluster!().nodes(1).slow_eviction().start();
-        let (old, new) = tokio::try_join!(start(), start())?;
-        let (client, url) = (new.client(), new.url(1, "/chat"));
-        for (url, text) in [(old.url(1, "/chat"), "old"), (url.clone(), "new")] {
-            client.create(&url).await?;
-            client.append(&url, text).await?;
+    scenario(async |cluster| {
+        let mut old = Cluster::new(u64::MAX);
+        let url = url(1, "/chat");
+        for (cluster, text) in [(&mut old, "old"), (&mut *cluster, "new")] {
+            start(cluster, 1).await?;
+            cluster.client().create(&url).await?;
+            cluster.client().append(&url, text).await?;
         }
-        let read = client.get(old.url(1, "/chat")).send().await?.expect(200)?;
+
+        let client = cluster.client();
+        let read = old.client().get(&url).send().await?.expect(200)?;
         let (offset, etag) =
             (read.next_offset().context("no offset")?, read.header("etag").context("no tag")?);
         client.get(format!("{url}?offset={offset}")).send().await?.expect(400)?;

@@ -1,9 +1,10 @@
 //! Unusual JSON is returned with its tokens unchanged, as one valid array, by every node.
 
-use crate::common::{restarted, three_nodes, transferred};
+use super::common::{open_events, restart_all, start};
+use crate::harness::{Cluster, url};
+use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
-use headwater_harness::sse::Events;
-use headwater_harness::{Cluster, eventually, run};
+use headwater_harness::eventually;
 
 const JSON: &str = "application/json";
 
@@ -24,7 +25,8 @@ const GOOD: &[(&str, &[&str])] = &[
 ];
 
 async fn append(cluster: &Cluster, node: u64, stream: &str, body: Vec<u8>) -> Result<u16> {
-    let append = cluster.client().post(cluster.url(node, stream)).content_type(JSON).body(body);
+    let client = cluster.client();
+    let append = client.post(url(node, stream)).content_type(JSON).body(body);
     Ok(append.follow().await?.status.as_u16())
 }
 
@@ -34,13 +36,13 @@ async fn holds(cluster: &Cluster, stream: &str, expected: &[String]) -> Result<(
     let expected = format!("[{}]", expected.join(","));
     for node in cluster.running() {
         let read =
-            cluster.client().get(node.url(&format!("{stream}?offset=-1"))).follow().await?.expect(200)?;
+            cluster.client().get(url(node, &format!("{stream}?offset=-1"))).follow().await?.expect(200)?;
         ensure!(read.header("content-type").is_some_and(|it| it.starts_with(JSON)), "{}", read.describe());
-        ensure!(read.text() == expected, "node {}: {}, not {expected}", node.id(), read.text());
-        let mut events = Events::open(&node.base(), &format!("{stream}?offset=-1&live=sse")).await?;
+        ensure!(read.text() == expected, "node {node}: {}, not {expected}", read.text());
+        let mut events = open_events(cluster, node, &format!("{stream}?offset=-1&live=sse")).await?;
         // Each event is a separate array, so join them as a client would.
         let live = events.up_to_date().await?.data.join("").replace("][", ",");
-        ensure!(live == expected, "live from node {}: {live}, not {expected}", node.id());
+        ensure!(live == expected, "live from node {node}: {live}, not {expected}");
     }
     Ok(())
 }
@@ -48,40 +50,39 @@ async fn holds(cluster: &Cluster, stream: &str, expected: &[String]) -> Result<(
 /// Cases: HTP-07.
 #[test]
 fn valid_json_is_returned_unchanged() {
-    run(async {
-        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
+    scenario(async |cluster| {
+        start(cluster, 3).await?;
+        let client = cluster.client();
         let (stream, fork) = ("/htp07/good", "/htp07/fork");
-        let create =
-            cluster.client().put(cluster.url(1, stream)).content_type("application/json; charset=utf-8");
+        let create = client.put(url(1, stream)).content_type("application/json; charset=utf-8");
         create.body("[]").follow().await?.expect(201)?;
         let (mut expected, mut middle) = (Vec::new(), String::new());
         for (number, (body, messages)) in GOOD.iter().enumerate() {
-            let status = append(&cluster, 1 + number as u64 % 3, stream, body.as_bytes().to_vec()).await?;
+            let status = append(cluster, 1 + number as u64 % 3, stream, body.as_bytes().to_vec()).await?;
             ensure!(status == 204, "{body}: {status}");
             expected.push(messages.join(",\n"));
             if number == GOOD.len() / 2 {
-                let head = cluster.client().head(cluster.url(2, stream)).follow().await?;
+                let head = client.head(url(2, stream)).follow().await?;
                 middle = head.next_offset().context("no offset")?.to_owned();
             }
         }
-        holds(&cluster, stream, &expected).await?;
-        transferred(&cluster, stream).await?;
-        holds(&cluster, stream, &expected).await?;
+        holds(cluster, stream, &expected).await?;
+        cluster.move_to_next_node(stream).await?;
+        holds(cluster, stream, &expected).await?;
         // Read from the middle, and across the boundary between a source and its fork.
-        let rest =
-            cluster.client().get(cluster.url(3, &format!("{stream}?offset={middle}"))).follow().await?;
+        let rest = client.get(url(3, &format!("{stream}?offset={middle}"))).follow().await?;
         let whole = format!("[{}]", expected.join(","));
         ensure!(whole.ends_with(&rest.text()[1..]) && rest.text().len() < whole.len(), "{}", rest.text());
-        let forking = cluster.client().put(cluster.url(1, fork)).header("stream-forked-from", stream);
+        let forking = client.put(url(1, fork)).header("stream-forked-from", stream);
         forking.follow().await?.expect(201)?;
-        ensure!(append(&cluster, 2, fork, b"[\"fork\",[]]".to_vec()).await? == 204);
+        ensure!(append(cluster, 2, fork, b"[\"fork\",[]]".to_vec()).await? == 204);
         let mut forked = expected.clone();
         forked.push("\"fork\",\n[]".to_owned());
-        holds(&cluster, fork, &forked).await?;
-        restarted(&cluster).await?;
+        holds(cluster, fork, &forked).await?;
+        restart_all(cluster).await?;
         eventually("both streams after a restart", || async {
-            holds(&cluster, stream, &expected).await?;
-            holds(&cluster, fork, &forked).await
+            holds(cluster, stream, &expected).await?;
+            holds(cluster, fork, &forked).await
         })
         .await
     });
@@ -90,10 +91,11 @@ fn valid_json_is_returned_unchanged() {
 /// Cases: HTP-07.
 #[test]
 fn invalid_json_is_rejected_entirely() {
-    run(async {
-        let cluster = &three_nodes().await?;
+    scenario(async |cluster| {
+        start(cluster, 3).await?;
+        let client = cluster.client();
         let stream = "/htp07/bad";
-        cluster.client().put(cluster.url(2, stream)).content_type(JSON).follow().await?.expect(201)?;
+        client.put(url(2, stream)).content_type(JSON).follow().await?.expect(201)?;
         ensure!(append(cluster, 1, stream, b"0".to_vec()).await? == 204);
         let deep = |levels: usize| [vec![b'['; levels], vec![b']'; levels]].concat();
         let utf16: Vec<u8> = "{\"a\":1}".encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -123,8 +125,8 @@ fn invalid_json_is_rejected_entirely() {
         ensure!(append(cluster, 1, stream, format!("[{}]", numbers.join(",")).into_bytes()).await? == 204);
         let nested = String::from_utf8(deep(127))?;
         let expected = format!("[0,{nested},{}]", numbers.join(",\n"));
-        for node in cluster.nodes() {
-            let read = cluster.client().get(node.url(&format!("{stream}?offset=-1"))).follow().await?;
+        for node in cluster.running() {
+            let read = client.get(url(node, &format!("{stream}?offset=-1"))).follow().await?;
             ensure!(read.text() == expected, "{} bytes, not {}", read.body.len(), expected.len());
         }
         Ok(())

@@ -1,10 +1,13 @@
 //! SSE with data that resembles events, splits characters or is binary. A browser must decode what a catch-up
 //! read returns.
 
-use crate::common::{restarted, transferred};
+use super::common::{open_events, restart_all, start, start_with};
+use crate::harness::{Cluster, url};
+use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
-use headwater_harness::sse::{Event, Events};
-use headwater_harness::{Cluster, eventually, run};
+use headwater_harness::eventually;
+use headwater_harness::sse::Event;
+use headwater_node::config::Routing;
 
 /// Appends to a text stream, one record each.
 const HOSTILE: &[&[u8]] = &[
@@ -25,12 +28,13 @@ const HOSTILE: &[&[u8]] = &[
 ];
 
 async fn create(cluster: &Cluster, stream: &str, kind: &str) -> Result<()> {
-    cluster.client().put(cluster.url(1, stream)).content_type(kind).follow().await?.expect(201).map(|_| ())
+    cluster.client().put(url(1, stream)).content_type(kind).follow().await?.expect(201).map(|_| ())
 }
 
 async fn append(cluster: &Cluster, stream: &str, kind: &str, body: &[u8]) -> Result<()> {
+    let client = cluster.client();
     if !body.is_empty() {
-        let append = cluster.client().post(cluster.url(2, stream)).content_type(kind).body(body.to_vec());
+        let append = client.post(url(2, stream)).content_type(kind).body(body.to_vec());
         append.follow().await?.expect(204)?;
     }
     Ok(())
@@ -38,8 +42,7 @@ async fn append(cluster: &Cluster, stream: &str, kind: &str, body: &[u8]) -> Res
 
 /// Reads the data, and checks that a `control` event follows each `data` event and that no other type occurs.
 async fn events(cluster: &Cluster, node: u64, stream: &str) -> Result<Vec<String>> {
-    let mut events =
-        Events::open(&cluster.node(node).base(), &format!("{stream}?offset=-1&live=sse")).await?;
+    let mut events = open_events(cluster, node, &format!("{stream}?offset=-1&live=sse")).await?;
     let mut data = Vec::new();
     loop {
         let Some(Event { kind, data: text }) = events.next().await? else {
@@ -85,14 +88,15 @@ fn base64(text: &str) -> Result<Vec<u8>> {
 
 /// Checks that every node returns the same data to live and catch-up readers.
 async fn agree(cluster: &Cluster, text: &str, binary: &str, large: &[u8]) -> Result<()> {
-    for node in cluster.ids() {
-        let stored = cluster.client().read_all(&cluster.url(node, text)).await?;
+    let client = cluster.client();
+    for node in cluster.running() {
+        let stored = client.read_all(&url(node, text)).await?;
         // As documented, SSE normalizes line endings and replaces invalid UTF-8.
         let expected = String::from_utf8_lossy(&stored).replace("\r\n", "\n").replace('\r', "\n");
         let live = events(cluster, node, text).await?.concat();
         ensure!(live == expected, "node {node}: {live:?}, not {expected:?}");
 
-        let stored = cluster.client().read_all(&cluster.url(node, binary)).await?;
+        let stored = client.read_all(&url(node, binary)).await?;
         let mut live = Vec::new();
         for event in events(cluster, node, binary).await? {
             live.extend(base64(&event.replace('\n', ""))?);
@@ -106,27 +110,27 @@ async fn agree(cluster: &Cluster, text: &str, binary: &str, large: &[u8]) -> Res
 /// Cases: HTP-08.
 #[test]
 fn data_cannot_inject_events() {
-    run(async {
-        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
+    scenario(async |cluster| {
+        start(cluster, 3).await?;
         let (text, binary) = ("/htp08/text", "/htp08/binary");
         let (plain, bytes) = ("text/plain", "application/octet-stream");
-        create(&cluster, text, plain).await?;
-        create(&cluster, binary, bytes).await?;
+        create(cluster, text, plain).await?;
+        create(cluster, binary, bytes).await?;
         for record in HOSTILE {
-            append(&cluster, text, plain, record).await?;
+            append(cluster, text, plain, record).await?;
         }
         // Record lengths around a base64 group and the server's chunk sizes, and one of 5 MB.
         let large: Vec<u8> = (0..5_000_000u32).map(|n| (n % 251) as u8).collect();
         for length in [1, 2, 3, 4, (64 << 10) - 1, 64 << 10, (64 << 10) + 1, 256 << 10, (256 << 10) + 1] {
-            append(&cluster, binary, bytes, &large[..length]).await?;
+            append(cluster, binary, bytes, &large[..length]).await?;
         }
-        append(&cluster, binary, bytes, &large).await?;
-        agree(&cluster, text, binary, &large).await?;
-        transferred(&cluster, text).await?;
-        transferred(&cluster, binary).await?;
-        agree(&cluster, text, binary, &large).await?;
-        restarted(&cluster).await?;
-        eventually("the streams after a restart", || agree(&cluster, text, binary, &large)).await
+        append(cluster, binary, bytes, &large).await?;
+        agree(cluster, text, binary, &large).await?;
+        cluster.move_to_next_node(text).await?;
+        cluster.move_to_next_node(binary).await?;
+        agree(cluster, text, binary, &large).await?;
+        restart_all(cluster).await?;
+        eventually("the streams after a restart", || agree(cluster, text, binary, &large)).await
     });
 }
 
@@ -135,12 +139,12 @@ fn data_cannot_inject_events() {
 /// Cases: HTP-08.
 #[test]
 fn headers_disable_proxy_buffering() {
-    run(async {
-        let cluster = &crate::common::three_nodes().await?;
+    scenario(async |cluster| {
+        start(cluster, 3).await?;
         let stream = "/htp08/proxied";
         create(cluster, stream, "image/png").await?;
-        for node in cluster.nodes() {
-            let events = Events::open(&node.base(), &format!("{stream}?offset=-1&live=sse")).await?;
+        for node in cluster.running() {
+            let events = open_events(cluster, node, &format!("{stream}?offset=-1&live=sse")).await?;
             let header = |name: &str| events.head.header(name).unwrap_or_default().to_owned();
             ensure!(header("content-type") == "text/event-stream", "{:?}", events.head);
             ensure!(header("cache-control").contains("no-transform"), "{:?}", events.head);
@@ -155,29 +159,29 @@ fn headers_disable_proxy_buffering() {
 
 #[test]
 fn a_reader_that_reconnects_gets_the_same_text() {
-    run(async {
-        let cluster =
-            headwater_harness::cluster!().slow_eviction().arg("--routing", "forward").start().await?;
-        create(&cluster, "/text", "text/plain").await?;
+    scenario(async |cluster| {
+        start_with(cluster, 3, |config| config.routing = Routing::Forward).await?;
+        let client = cluster.client();
+        create(cluster, "/text", "text/plain").await?;
         // The second append of each pair completes a line break or a character.
         for (first, second, expected) in [
             (&b"a\r"[..], &b"\nb"[..], "b"),
             (b"c", b"\nd", "\nd"),
             (b"\xf0\x9f\x98", b"\x80e", "\u{1f600}e"),
         ] {
-            let request = cluster.client().post(cluster.url(1, "/text")).content_type("text/plain");
+            let request = client.post(url(1, "/text")).content_type("text/plain");
             let appended = request.body(first).follow().await?.expect(204)?;
             let path = format!("/text?live=sse&offset={}", appended.next_offset().unwrap_or_default());
             // Readers that connect before and after that append, through the owner and through other nodes.
             let mut waiting = Vec::new();
-            for node in cluster.nodes() {
-                let mut events = Events::open(&node.base(), &path).await?;
+            for node in cluster.running() {
+                let mut events = open_events(cluster, node, &path).await?;
                 events.up_to_date().await?;
                 waiting.push(events);
             }
-            append(&cluster, "/text", "text/plain", second).await?;
-            for node in cluster.nodes() {
-                waiting.push(Events::open(&node.base(), &path).await?);
+            append(cluster, "/text", "text/plain", second).await?;
+            for node in cluster.running() {
+                waiting.push(open_events(cluster, node, &path).await?);
             }
             for mut events in waiting {
                 assert_eq!(events.up_to_date().await?.data.concat(), expected);

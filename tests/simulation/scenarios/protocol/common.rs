@@ -1,0 +1,102 @@
+//! Starting a cluster, and sending it requests byte for byte.
+
+use crate::harness::{CLIENT_PORT, Cluster, client_url, machine, url};
+use anyhow::{Context, Result, bail};
+use headwater_env::Connection;
+use headwater_harness::raw::{Head, request};
+use headwater_harness::sse::Events;
+use headwater_node::config::ServeConfig;
+use std::time::Duration;
+
+/// Starts nodes 1 to `count`, and waits until streams can be placed on all of them.
+pub async fn start(cluster: &mut Cluster, count: u64) -> Result<()> {
+    start_with(cluster, count, |_| {}).await
+}
+
+/// Like [`start`], with changes to the configuration.
+pub async fn start_with(cluster: &mut Cluster, count: u64, change: fn(&mut ServeConfig)) -> Result<()> {
+    cluster.configure(move |config| {
+        // Redirects then use the same URLs as direct requests.
+        config.advertise = Some(client_url(config.node.0));
+        change(config);
+    });
+    cluster.bootstrap(count).await;
+
+    for node in 1..=count {
+        cluster.wait_until_placeable(node).await?;
+    }
+    cluster.assert_converged().await;
+    Ok(())
+}
+
+/// Kills all nodes at once, restarts them and waits until they are ready.
+pub async fn restart_all(cluster: &mut Cluster) -> Result<()> {
+    let nodes = cluster.running();
+    for &node in &nodes {
+        cluster.kill(node);
+    }
+
+    for &node in &nodes {
+        cluster.try_start(cluster.config(node)).await?;
+    }
+    for node in nodes {
+        cluster.wait_until_placeable(node).await?;
+    }
+    Ok(())
+}
+
+/// Makes requests and Raft messages take time, so that concurrent ones overlap.
+pub fn add_latency(cluster: &Cluster) {
+    cluster.set_peer_latency(2);
+    for node in cluster.running() {
+        cluster.world.delay("client", &machine(node), Duration::from_millis(1));
+    }
+}
+
+/// Any other running node.
+pub fn other_than(cluster: &Cluster, node: u64) -> u64 {
+    cluster.running().into_iter().find(|other| *other != node).expect("no other node is running")
+}
+
+/// Creates a stream through a node and appends one record, so that it is placed and open. Returns its owner.
+pub async fn placed_stream(cluster: &Cluster, through: u64, stream: &str) -> Result<u64> {
+    let client = cluster.client();
+    client.create(url(through, stream)).await?;
+    client.append(url(through, stream), format!("first of {stream}\n")).await?;
+    cluster.agreed_owner(stream).await
+}
+
+/// Sends one request on a new connection. Returns the response's head and body.
+pub async fn exchange(
+    cluster: &Cluster,
+    node: u64,
+    method: &str,
+    target: &str,
+    headers: &[(&str, &str)],
+    body: &[u8],
+) -> Result<(Head, Vec<u8>)> {
+    let mut socket = cluster.socket(node, CLIENT_PORT).await?;
+    socket.send(request(method, target, headers, body)).await?;
+    let head = socket.head().await?;
+    let body = if method == "HEAD" { Vec::new() } else { socket.body(&head).await? };
+    Ok((head, body))
+}
+
+/// Starts an SSE read of `path`, which includes the query. Follows redirects.
+pub async fn open_events(
+    cluster: &Cluster,
+    mut node: u64,
+    path: &str,
+) -> Result<Events<Box<dyn Connection>>> {
+    for _ in 0..3 {
+        let events = Events::over(cluster.socket(node, CLIENT_PORT).await?, path).await?;
+        if events.head.status != 307 {
+            return Ok(events);
+        }
+
+        let location = events.head.header("location").context("a 307 without Location")?;
+        let target = cluster.running().into_iter().find(|node| url(*node, path) == location);
+        node = target.with_context(|| format!("a redirect from {path} to {location}"))?;
+    }
+    bail!("too many redirects for {path}")
+}
