@@ -6,5 +6,7 @@ mod conditional_changes;
 mod forwarding;
 mod if_match;
 mod in_flight;
+mod redirects;
 mod responses;
 mod uploads;
+mod wire;
