@@ -1,9 +1,9 @@
-//! Starting, joining and rejoining after the metadata log is compacted, and detecting foreign or damaged data.
+//! A node detects foreign or damaged data, and a failed flush.
 
 use anyhow::{Context, Result, ensure};
 use headwater_harness::node::{Ended, copy_dir};
 use headwater_harness::wait::WAIT_TIMEOUT;
-use headwater_harness::{Builder, Cluster, eventually, files_below, placed_stream, reads_everywhere, run};
+use headwater_harness::{Builder, Cluster, eventually, files_below, run};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -20,119 +20,6 @@ async fn commands(cluster: &Cluster, prefix: &str, count: u64) -> Result<()> {
         cluster.client().create(node.url(&format!("{prefix}/{number}"))).await?;
     }
     Ok(())
-}
-
-async fn applied(cluster: &Cluster, id: u64) -> Result<u64> {
-    let view = cluster.node(id).admin().cluster().await?;
-    view["applied_index"].as_u64().context("no applied index")
-}
-
-/// Waits until the node has caught up with the others, and compares the digests.
-async fn caught_up(cluster: &Cluster, id: u64, at_least: u64) -> Result<()> {
-    eventually(&format!("node {id} at {at_least}"), || async {
-        let index = applied(cluster, id).await?;
-        ensure!(index >= at_least, "at index {index}");
-        Ok(())
-    })
-    .await?;
-    cluster.settled().await.map(|_| ())
-}
-
-/// Cases: RFT-01.
-#[test]
-fn nodes_restart_after_log_compaction() {
-    run(async {
-        let cluster = builder().start().await?;
-        let stream = "/compacted/stream";
-        placed_stream(&cluster, cluster.node(1), stream).await?;
-        commands(&cluster, "/compacted/first", 350).await?;
-        let index = applied(&cluster, 1).await?;
-        ensure!(index >= 350, "only {index} entries were applied");
-        for node in cluster.nodes() {
-            eventually("a snapshot on disk", || async {
-                let found = files_below(&node.settings().data.join("snapshots")).len();
-                ensure!(found > 0, "node {} has none", node.id());
-                Ok(())
-            })
-            .await?;
-        }
-        for id in cluster.ids() {
-            cluster.node(id).restart_hard().await?;
-            cluster.node(id).wait_ready().await?;
-            caught_up(&cluster, id, index).await?;
-        }
-        cluster.kill_all().await?;
-        cluster.start_all().await?;
-        for id in cluster.ids() {
-            caught_up(&cluster, id, index).await?;
-        }
-        commands(&cluster, "/compacted/second", 10).await?;
-        reads_everywhere(&cluster, stream, format!("first of {stream}\n").as_bytes()).await
-    });
-}
-
-#[test]
-fn a_new_node_installs_a_snapshot() {
-    run(async {
-        let mut cluster = builder().start().await?;
-        let stream = "/joined/stream";
-        placed_stream(&cluster, cluster.node(1), stream).await?;
-        commands(&cluster, "/joined", 350).await?;
-        let index = applied(&cluster, 1).await?;
-        cluster.add(4).await?.start().await?;
-        caught_up(&cluster, 4, index).await?;
-        let view = cluster.node(4).admin().cluster().await?;
-        let learners = view["learners"].as_array().map_or(0, Vec::len);
-        ensure!(view["voters"].as_array().is_some_and(|v| v.len() == 3) && learners == 1, "{view}");
-        ensure!(installed(&cluster, 4).await? > 0.0, "the node caught up without a snapshot");
-        reads_everywhere(&cluster, stream, format!("first of {stream}\n").as_bytes()).await?;
-        // The new node is assigned streams at once.
-        let owners = [
-            placed_stream(&cluster, cluster.node(4), "/joined/a").await?,
-            placed_stream(&cluster, cluster.node(4), "/joined/b").await?,
-            placed_stream(&cluster, cluster.node(4), "/joined/c").await?,
-            placed_stream(&cluster, cluster.node(4), "/joined/d").await?,
-        ];
-        ensure!(owners.contains(&4), "the new node was given nothing: {owners:?}");
-        Ok(())
-    });
-}
-
-#[test]
-fn a_wiped_node_rejoins_as_a_new_member() {
-    run(async {
-        let cluster = builder().start().await?;
-        let mut streams = Vec::new();
-        for number in 0..6 {
-            let stream = format!("/wiped/{number}");
-            placed_stream(&cluster, cluster.node(1), &stream).await?;
-            streams.push(stream);
-        }
-        commands(&cluster, "/wiped/more", 150).await?;
-        let index = applied(&cluster, 1).await?;
-        let before = cluster.node(1).admin().node(2).await?;
-        cluster.node(2).kill().await?;
-        let identity = cluster.node(2).settings().data.join("identity");
-        let lost = std::fs::read(&identity)?;
-        cluster.node(2).wipe()?;
-        cluster.node(2).start().await?;
-        caught_up(&cluster, 2, index).await?;
-        // It is a new Raft member, and got its state from a snapshot.
-        ensure!(std::fs::read(&identity)? != lost, "the wiped node kept its Raft identity");
-        ensure!(installed(&cluster, 2).await? > 0.0, "the node caught up without a snapshot");
-        let after = cluster.node(1).admin().node(2).await?;
-        ensure!(after["epoch"].as_u64() > before["epoch"].as_u64(), "{before} became {after}");
-        for stream in &streams {
-            reads_everywhere(&cluster, stream, format!("first of {stream}\n").as_bytes()).await?;
-            cluster.client().append(cluster.url(2, stream), "again\n").await?;
-        }
-        Ok(())
-    });
-}
-
-/// The number of snapshots that a node has installed from the leader since it started.
-async fn installed(cluster: &Cluster, id: u64) -> Result<f64> {
-    cluster.node(id).admin().metric("headwater_raft_snapshots_installed_total").await
 }
 
 /// Starts a node that must exit with an error, and returns its log.
@@ -356,30 +243,5 @@ fn a_failed_flush_stops_the_node() {
         ensure!(!failed.contains("votes=0"), "no votes were flushed: {failed}");
         ensure!(failed.contains("entries=0"), "entries were flushed: {failed}");
         Ok(())
-    });
-}
-
-/// Cases: RFT-01.
-#[test]
-fn a_crash_during_compaction_is_survived() {
-    run(async {
-        let cluster = builder().start().await?;
-        for point in ["raft.snapshot.written", "raft.log.purge"] {
-            let node = cluster.node(2);
-            node.admin().arm(point, "exit").await?;
-            let mut round = 0;
-            while node.poll_exit().is_none() {
-                ensure!(round < 40, "{point} was never reached");
-                commands(&cluster, &format!("/crash/{point}/{round}"), 25).await?;
-                round += 1;
-            }
-            let index = applied(&cluster, 1).await?;
-            node.start().await?;
-            caught_up(&cluster, 2, index).await?;
-        }
-        // Restart all nodes once more.
-        cluster.kill_all().await?;
-        cluster.start_all().await?;
-        cluster.settled().await.map(|_| ())
     });
 }

@@ -5,6 +5,7 @@ mod cold_pages;
 mod constrained;
 mod groups;
 mod locality;
+mod placement;
 mod restarts;
 mod transfers;
 

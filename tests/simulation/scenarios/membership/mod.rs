@@ -4,5 +4,6 @@ mod pruning;
 mod redeployment;
 mod removal;
 mod replacement;
+mod snapshots;
 mod versions;
 mod zones;

@@ -4,5 +4,6 @@ mod admin;
 mod commands;
 mod conditions;
 pub mod diagnosis;
+mod inspection;
 mod repairs;
 mod traffic;
