@@ -182,6 +182,13 @@ fn a_worker_survives_transfers_and_failover() {
         let subscription = Subscription::create(cluster, "moves", spec).await?;
         let name = format!("{ROOT}/moves/a");
         placed_stream(cluster, node, &name).await?;
+        // A claim that overtakes the announcement of a wake leaves no event.
+        eventually("the first wake event", || async {
+            ensure!(client.read_all(&url(node, &wake)).await? != "[]");
+            Ok(())
+        })
+        .await?;
+
         let mut sent = format!("first of {name}\n");
         let (mut read, mut generations) = (String::new(), Vec::new());
         for round in 0..6 {
