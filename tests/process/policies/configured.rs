@@ -1,4 +1,4 @@
-//! The commands for configured policies, from the push to exported failures and decisions.
+//! The commands for configured policies, from the push to exported failures.
 
 use anyhow::{Context, Result, ensure};
 use headwater_harness::{placed_stream, run};
@@ -64,45 +64,6 @@ fn a_live_failure_of_a_configured_policy_is_reproduced_offline() {
         ensure!(
             serde_json::from_str::<Value>(&policy(&["config", "--json"]).await?)?["on_failure"] == "refuse"
         );
-        Ok(())
-    });
-}
-
-#[test]
-fn explain_exports_decisions_with_the_inputs_of_their_time() {
-    run(async {
-        let cluster = headwater_harness::cluster!().nodes(2).slow_eviction().start().await?;
-        let node = cluster.node(1);
-        let [config, file] = ["config", "case.toml"].map(|it| cluster.dir().join(it).display().to_string());
-        std::fs::write(&config, "refuse /never\nabstain /any\ngroup /rooms/\nhighest /")?;
-        node.command(&["policy", "push", PROBE, "--name", "probe"]).await?;
-        node.command(&["policy", "activate", "probe", "--config", &config]).await?;
-        for stream in ["/moved", "/any", "/rooms/a/1", "/rooms/a/2"] {
-            placed_stream(&cluster, node, stream).await?;
-        }
-        cluster.client().create(node.url("/never")).await?;
-        let early = node.try_command(&["explain", "/never", "--export"]).await?;
-        ensure!(String::from_utf8(early.stderr)?.contains("has no recent decision"));
-        let append = cluster.client().post(node.url("/never")).content_type("text/plain").body("data");
-        ensure!(append.follow().await?.status == 503);
-        let explained: Value = serde_json::from_str(&node.command(&["explain", "/moved", "--json"]).await?)?;
-        let first = explained["chosen"]["index"].to_string();
-        node.command(&["transfer", "/moved", "--to", "1", "--wait"]).await?;
-        std::fs::write(&config, "refuse /never\nlowest /")?;
-        node.command(&["policy", "activate", "probe", "--config", &config]).await?;
-
-        for (decision, expected) in [
-            (&["/moved", "--index", &first][..], ["id = 2\nslots = 1\nassigned = 0", "expect = 2"]),
-            (&["/moved"], ["without traffic or groups", "previous = 2"]),
-            (&["/any"], ["assigned = 1", "fallback = \"no-answer\""]),
-            (&["/rooms/a/2"], ["group.home = 2", "expect = 2"]),
-            (&["/never"], ["refuse /never", "expect = \"refused\""]),
-        ] {
-            let scenario = cluster.node(2).command(&[&["explain", "--export"], decision].concat()).await?;
-            ensure!(expected.iter().all(|text| scenario.contains(text)), "{decision:?}: {scenario}");
-            std::fs::write(&file, scenario)?;
-            node.command(&["policy", "test", PROBE, &file]).await?;
-        }
         Ok(())
     });
 }

@@ -1,8 +1,7 @@
-//! A `require` rule on real nodes: refusals and a rolling upgrade.
+//! A `require` rule through a rolling upgrade of real nodes.
 
 use anyhow::{Result, ensure};
-use headwater_harness::streams::placed_stream;
-use headwater_harness::{Cluster, eventually, run};
+use headwater_harness::{Cluster, run};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
@@ -37,30 +36,6 @@ fn next_build(cluster: &Cluster) -> Result<PathBuf> {
     }
     file.write_all_at(b"\n", file.metadata()?.len())?;
     Ok(path)
-}
-
-#[test]
-fn a_stream_is_refused_until_a_permitted_node_exists() {
-    run(async {
-        let cluster = start(&["3"]).await?;
-        let (client, url) = (cluster.client(), cluster.url(1, "/gpu/a"));
-        ensure!(placed_stream(&cluster, cluster.node(1), "/gpu/a").await? == 3);
-        cluster.node(3).kill().await?;
-        cluster.node(1).admin().evict(3).await?;
-        eventually("a refusal", || async {
-            let response = client.post(&url).content_type("text/plain").body("no\n").follow().await?;
-            let refused = response.status == 503 && response.header("retry-after").is_some();
-            ensure!(refused && response.text().contains("requires kind=gpu"), "{}", response.describe());
-            Ok(())
-        })
-        .await?;
-        placed_stream(&cluster, cluster.node(1), "/other").await?;
-        cluster.node(1).command(&["label", "2", "kind=gpu"]).await?;
-        client.append(&url, "yes\n").await?;
-        ensure!(cluster.agreed_owner("/gpu/a").await? == 2);
-        ensure!(client.read_all(&url).await? == "first of /gpu/a\nyes\n");
-        Ok(())
-    });
 }
 
 #[test]

@@ -24,7 +24,7 @@ pub(super) async fn expect(dir: &Path, line: &str, code: i32, texts: &[&str]) ->
     Ok(stdout)
 }
 
-pub(super) async fn expect_on(cluster: &Cluster, line: &str, code: i32, texts: &[&str]) -> Result<String> {
+async fn expect_on(cluster: &Cluster, line: &str, code: i32, texts: &[&str]) -> Result<String> {
     let line = format!("{line} --admin {}", cluster.node(1).admin().base());
     expect(cluster.dir(), &line, code, texts).await
 }

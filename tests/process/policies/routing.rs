@@ -1,4 +1,4 @@
-//! Request-aware routing: client networks, named addresses, rejections and failures.
+//! Routing by the source addresses of real connections: client networks, named addresses and rejections.
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
@@ -105,79 +105,6 @@ fn rules_route_by_client_network() {
         // A new configuration does not reuse cached results.
         activate(&cluster, "rules", "[[route]]\naction = \"forward\"\n", "refuse").await?;
         assert_eq!(send_from(5, entry, request("GET", "/s", &[], b"")).await?.0.status, 200);
-        Ok(())
-    });
-}
-
-#[test]
-fn a_policy_sees_named_headers_rejects_requests_and_fails_closed() {
-    run(async {
-        let cluster = headwater_harness::cluster!().nodes(1).start().await?;
-        let (node, client) = (cluster.node(1), cluster.client());
-        let get = |path: &str| client.get(node.url(path));
-        for stream in ["/ok", "/echo", "/panic"] {
-            placed_stream(&cluster, node, stream).await?;
-        }
-        node.admin().put_policy("probe", prebuilt("probe")?).await?.expect(201)?;
-        let error = activate(&cluster, "probe", "header Authorization", "refuse").await.unwrap_err();
-        ensure!(format!("{error:#}").contains("cannot read credentials"), "{error:#}");
-        let config =
-            "echo /echo\nroute-panic /panic\nroute-spin /spin\nheader x-tenant\nreject-header x-deny";
-        activate(&cluster, "probe", config, "refuse").await?;
-
-        let headers = [("X-Tenant", "a"), ("x-tenant", "b"), ("x-other", "c"), ("authorization", "secret")];
-        let (_, body) = send_from(0, node, request("GET", "/%65cho?offset=-1", &headers, b"")).await?;
-        let seen = serde_json::from_slice::<serde_json::Value>(&body)?;
-        assert_eq!(seen["detail"], "path=/echo host=test client=127.0.0.1 headers=x-tenant:a, b");
-        for (status, retry_after) in [(403, None), (429, Some("1")), (503, Some("1"))] {
-            let response = get("/ok").header("x-deny", &status.to_string()).send().await?.expect(status)?;
-            assert_eq!(response.header("retry-after"), retry_after);
-        }
-        get("/ok").header("x-tenant", &"x".repeat(8_000)).send().await?.expect(200)?;
-        get("/ok").header("x-tenant", &"x".repeat(9_000)).send().await?.expect(431)?;
-        for (source, status) in [("/echo", 403), ("/ok/../%65cho", 403), ("/ok", 201)] {
-            client
-                .put(node.url("/fork"))
-                .header("stream-forked-from", source)
-                .send()
-                .await?
-                .expect(status)?;
-        }
-
-        // Enough consecutive failures to suspend a policy that falls back.
-        for path in ["/panic", "/spin"].repeat(60) {
-            get(path).send().await?.expect(503)?;
-        }
-        get("/ok").send().await?.expect(200)?;
-        get("/echo").send().await?.expect(403)?;
-
-        // Cached results interrupt a series of failures.
-        activate(&cluster, "probe", config, "fallback").await?;
-        for _ in 0..110 {
-            get("/panic").send().await?.expect(200)?;
-            get("/echo").send().await?.expect(403)?;
-        }
-        Ok(())
-    });
-}
-
-#[test]
-fn a_node_that_has_not_compiled_the_policy_admits_no_request() {
-    run(async {
-        let mut cluster = headwater_harness::cluster!().nodes(1).slow_eviction().start().await?;
-        cluster.node(1).admin().put_policy("rules", prebuilt("rules")?).await?.expect(201)?;
-        activate(&cluster, "rules", RULES, "fallback").await?;
-        let joining = cluster.add(2).await?;
-        joining.configure(|node| {
-            node.env.insert("HEADWATER_FAULTS".to_owned(), "policy.compile=error".to_owned());
-        });
-        joining.start().await?;
-        let node = cluster.node(2);
-        let create = || cluster.client().put(node.url("/s")).send();
-        let response = create().await?.expect(503)?;
-        ensure!(response.text().contains("the active policy is not loaded"), "{}", response.text());
-        node.admin().arm("policy.compile", "off").await?;
-        eventually("the policy to be compiled", || async { create().await?.expect(403) }).await?;
         Ok(())
     });
 }

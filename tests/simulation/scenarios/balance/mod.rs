@@ -2,6 +2,7 @@
 
 mod automatic;
 mod cold_pages;
+mod commands;
 mod constrained;
 mod groups;
 mod locality;

@@ -1,7 +1,10 @@
 //! Tries a policy against a cluster's traffic before it is active: the preview, a replay and warnings.
 
-use anyhow::{Context, Result, ensure};
-use headwater_harness::{eventually, placed_stream, run};
+use crate::harness::operator::{placed_stream, start};
+use crate::harness::url;
+use crate::scenarios::scenario;
+use anyhow::{Context, ensure};
+use headwater_harness::eventually;
 use serde_json::{Value, json};
 
 const FOLLOW: &str = "[[place]]\nprefix = '/live/'\nfollow-writers = true\n";
@@ -9,24 +12,19 @@ const GPU: &str = "[[place]]\nprefix = '/gpu/'\nrequire.kind = 'gpu'\n";
 
 #[test]
 fn a_preview_and_a_replay_agree_and_activation_warns() {
-    run(async {
-        let cluster = headwater_harness::cluster!().nodes(2).slow_eviction().start().await?;
-        let (node, dir) = (cluster.node(1), tempfile::tempdir()?);
-        let file = |name: &str, text: &str| -> Result<String> {
-            std::fs::write(dir.path().join(name), text)?;
-            Ok(dir.path().join(name).display().to_string())
-        };
+    scenario(async |cluster| {
+        start(cluster, 2).await?;
         let config = format!("{FOLLOW}{GPU}");
-        let rules = file("rules.toml", &config)?;
-        node.command(&["policy", "push", "builtin:rules", "--name", "rules"]).await?;
+        cluster.write_operator_file("rules.toml", &config)?;
+        cluster.command(1, &["policy", "push", "builtin:rules", "--name", "rules"]).await?;
         // The default policy puts two of them on each node, and all are written through node 1.
         let streams = ["/live/1", "/live/2", "/live/3", "/live/4"];
         for stream in streams {
-            placed_stream(&cluster, node, stream).await?;
+            placed_stream(cluster, 1, stream).await?;
         }
         let write = async || {
             for stream in streams {
-                cluster.client().append(node.url(stream), "x".to_owned()).await?;
+                cluster.client().append(url(1, stream), "x".to_owned()).await?;
             }
             anyhow::Ok(())
         };
@@ -34,7 +32,7 @@ fn a_preview_and_a_replay_agree_and_activation_warns() {
             write().await?;
             let request = json!({ "config": config });
             let preview =
-                node.admin().post("/admin/policies/rules/preview", &request).await?.expect(200)?.json()?;
+                cluster.api(1).post("/admin/policies/rules/preview", &request).await?.expect(200)?.json()?;
             ensure!(preview["after"]["moves"] == 2, "{preview}");
             Ok(preview)
         })
@@ -48,10 +46,18 @@ fn a_preview_and_a_replay_agree_and_activation_warns() {
         ensure!(warning.contains("requires kind=gpu: no node matches"), "{warning}");
 
         write().await?;
-        let traffic = file("traffic.json", &node.command(&["top", "--json"]).await?)?;
-        let simulate =
-            ["policy", "simulate", "builtin:rules", "--config", &rules, "--duration", "1m", "--traffic"];
-        let replay = node.command(&[&simulate[..], &[&traffic, "--json"]].concat()).await?;
+        cluster.write_operator_file("traffic.json", cluster.command(1, &["top", "--json"]).await?)?;
+        let simulate = [
+            "policy",
+            "simulate",
+            "builtin:rules",
+            "--config",
+            "rules.toml",
+            "--duration",
+            "1m",
+            "--traffic",
+        ];
+        let replay = cluster.command(1, &[&simulate[..], &["traffic.json", "--json"]].concat()).await?;
         let samples = &serde_json::from_str::<Value>(&replay)?["samples"];
         ensure!(samples[60]["moves"] == 2, "{}", samples[60]);
         for (sample, figures) in [(&samples[0], before), (&samples[60], after)] {
@@ -60,14 +66,15 @@ fn a_preview_and_a_replay_agree_and_activation_warns() {
                 "{sample} {figures}"
             );
         }
-        let charts = node.command(&[&simulate[..], &[&traffic]].concat()).await?;
+        let charts = cluster.command(1, &[&simulate[..], &["traffic.json"]].concat()).await?;
         ensure!(charts.contains("Forwarded: ") && charts.contains("Moves: 2, the last at"), "{charts}");
-        let wrong = node.try_command(&[&simulate[..], &[&rules]].concat()).await?;
-        ensure!(String::from_utf8(wrong.stderr)?.contains("expected the output of `headwater top --json`"));
+        let wrong = cluster.try_command(1, &[&simulate[..], &["rules.toml"]].concat()).await?;
+        ensure!(wrong.stderr.contains("expected the output of `headwater top --json`"));
 
-        let activated = node.try_command(&["policy", "activate", "rules", "--config", &rules]).await?;
-        let printed = String::from_utf8(activated.stderr)?;
-        ensure!(activated.status.success() && printed.contains(&format!("warning: {warning}")), "{printed}");
+        let activated =
+            cluster.try_command(1, &["policy", "activate", "rules", "--config", "rules.toml"]).await?;
+        let printed = activated.stderr;
+        ensure!(activated.code == 0 && printed.contains(&format!("warning: {warning}")), "{printed}");
         Ok(())
     });
 }

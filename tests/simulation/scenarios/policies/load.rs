@@ -1,12 +1,15 @@
 //! Nodes report their load, and a load-aware policy places and rebalances by it.
 
+use super::placing::slots;
+use crate::harness::operator::{add_latency, placed_stream, start};
+use crate::harness::{Cluster, sleep_ms, url};
+use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
-use headwater_harness::{Cluster, eventually, placed_stream, prebuilt, run};
+use headwater_harness::{eventually, prebuilt};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// The size of a busy stream's records.
 const RECORD: usize = 64 << 10;
@@ -20,17 +23,10 @@ async fn owners(cluster: &Cluster, streams: &[String]) -> Result<BTreeMap<u64, u
     Ok(owners)
 }
 
-async fn slots(cluster: &Cluster, slots: [u32; 3]) -> Result<()> {
-    for (node, slots) in (1..).zip(slots) {
-        cluster.node(1).admin().set_node(node, &json!({ "slots": slots })).await?;
-    }
-    Ok(())
-}
-
 /// Starts a rebalance, waits until it ends and returns its result. A move is rejected if its stream was opened
 /// after it was planned.
 async fn rebalance(cluster: &Cluster) -> Result<Value> {
-    let admin = cluster.node(2).admin();
+    let admin = cluster.api(2);
     let planned = admin.post("/admin/rebalance", &json!({ "dry_run": false })).await?;
     ensure!(planned.status.is_success(), "{}", planned.describe());
     eventually("the rebalance to end", || async {
@@ -44,61 +40,62 @@ async fn rebalance(cluster: &Cluster) -> Result<Value> {
 /// Cases: PLC-04.
 #[test]
 fn busy_streams_are_spread_by_load() {
-    run(async {
-        let cluster = headwater_harness::cluster!().start().await?;
+    scenario(async |cluster| {
+        add_latency(cluster, 3);
+        start(cluster, 3).await?;
         let busy: Vec<String> = (0..6).map(|n| format!("/busy/{n}")).collect();
         // All busy streams are on node 1. The other nodes have more streams, but idle ones.
-        slots(&cluster, [1, 0, 0]).await?;
+        slots(cluster, [1, 0, 0]).await?;
         for stream in &busy {
-            ensure!(placed_stream(&cluster, cluster.node(1), stream).await? == 1);
+            ensure!(placed_stream(cluster, 1, stream).await? == 1);
         }
-        slots(&cluster, [0, 1, 1]).await?;
+        slots(cluster, [0, 1, 1]).await?;
         for number in 0..16 {
-            placed_stream(&cluster, cluster.node(1), &format!("/idle/{number}")).await?;
+            placed_stream(cluster, 1, &format!("/idle/{number}")).await?;
         }
-        slots(&cluster, [1, 1, 1]).await?;
+        slots(cluster, [1, 1, 1]).await?;
 
         let stop = Arc::new(AtomicBool::new(false));
         let writers: Vec<_> = busy
             .iter()
             .map(|stream| {
-                let (client, url) = (cluster.client().clone(), cluster.node(1).url(stream));
+                let (client, url) = (cluster.client(), url(1, stream));
                 let stop = stop.clone();
                 tokio::spawn(async move {
                     let mut appended = 0;
-                    while !stop.load(Ordering::Relaxed) {
+                    while !stop.load(Relaxed) {
                         let append = client.post(url.clone()).content_type("application/octet-stream");
                         let response = append.body("x".repeat(RECORD)).follow().await?;
                         // No append may fail, even during a transfer.
                         ensure!(response.status.is_success(), "{}", response.describe());
                         appended += 1;
                         // Keep the busy streams at similar rates.
-                        tokio::time::sleep(Duration::from_millis(20)).await;
+                        sleep_ms(125).await;
                     }
                     anyhow::Ok(appended)
                 })
             })
             .collect();
         eventually("node 3 to see the load of node 1", || async {
-            let load = cluster.node(3).admin().node(1).await?["load"].clone();
+            let load = cluster.api(3).node(1).await?["load"].clone();
             ensure!(load["bytes"].as_u64().is_some_and(|bytes| bytes > 1 << 20), "{load}");
             Ok(())
         })
         .await?;
 
-        let admin = cluster.node(1).admin();
+        let admin = cluster.api(1);
         let pushed =
             admin.put_policy("least-loaded", prebuilt("least-loaded")?).await?.expect(201)?.json()?;
         admin.activate(pushed["digest"].as_str().context("no digest")?).await?;
         // By stream count, node 1 would be next.
         for number in 0..2 {
-            let owner = placed_stream(&cluster, cluster.node(1), &format!("/new/{number}")).await?;
+            let owner = placed_stream(cluster, 1, &format!("/new/{number}")).await?;
             ensure!(owner != 1, "the busy node was given a stream");
         }
         // Measurements from while the writers were starting make some streams look busier than others.
         eventually("a rebalance to spread the busy streams", || async {
-            let balanced = rebalance(&cluster).await?;
-            let spread = owners(&cluster, &busy).await?;
+            let balanced = rebalance(cluster).await?;
+            let spread = owners(cluster, &busy).await?;
             ensure!(
                 spread.len() == 3 && spread.values().all(|count| *count <= 3),
                 "busy streams: {spread:?} after {balanced}"
@@ -107,7 +104,7 @@ fn busy_streams_are_spread_by_load() {
         })
         .await?;
         eventually("the load to be spread as well", || async {
-            let nodes = cluster.node(3).admin().nodes().await?;
+            let nodes = cluster.api(3).nodes().await?;
             let loads: Vec<u64> = nodes.iter().filter_map(|node| node["load"]["bytes"].as_u64()).collect();
             let (most, all) = (loads.iter().max().context("no loads")?, loads.iter().sum::<u64>());
             ensure!(loads.len() == 3 && most * 3 < all * 2, "{loads:?}");
@@ -116,16 +113,17 @@ fn busy_streams_are_spread_by_load() {
         .await?;
 
         // Every stream has each acknowledged append once.
-        stop.store(true, Ordering::Relaxed);
+        stop.store(true, Relaxed);
         for (stream, writer) in busy.iter().zip(writers) {
             let (first, appended) = (format!("first of {stream}\n").len(), writer.await??);
-            let read = cluster.client().read_all(&cluster.url(2, stream)).await?;
+            let read = cluster.client().read_all(&url(2, stream)).await?;
             ensure!(
                 read.len() == first + appended * RECORD,
                 "{stream}: {} bytes, {appended} records",
                 read.len()
             );
         }
-        cluster.settled().await.map(|_| ())
+        cluster.assert_converged().await;
+        Ok(())
     });
 }

@@ -1,14 +1,17 @@
 //! A shadow policy evaluates live decisions. Its results are counted and compared, but have no effect.
 
-use super::hostile_policy::fallbacks;
+use super::hostile::fallbacks;
+use crate::harness::Cluster;
+use crate::harness::operator::{placed_stream, start};
+use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_guest_build::hostile::{Deed, Entry, When, hostile};
-use headwater_harness::{Cluster, eventually, placed_stream, prebuilt, run};
+use headwater_harness::{eventually, prebuilt};
 use serde_json::{Value, json};
 
 /// Pushes a policy and waits until every node runs it as the shadow.
 async fn begin(cluster: &Cluster, name: &str, component: impl Into<bytes::Bytes>) -> Result<String> {
-    let admin = cluster.node(1).admin();
+    let admin = cluster.api(1);
     let pushed = admin.put_policy(name, component.into()).await?.expect(201)?.json()?;
     let digest = pushed["digest"].as_str().context("no digest")?.to_owned();
     admin.post("/admin/policies/shadow", &json!({ "digest": name })).await?.expect(200)?;
@@ -22,7 +25,7 @@ async fn begin(cluster: &Cluster, name: &str, component: impl Into<bytes::Bytes>
 }
 
 async fn findings(cluster: &Cluster) -> Result<Value> {
-    cluster.node(2).admin().get("/admin/policies/shadow").await?.expect(200)?.json()
+    cluster.api(2).get("/admin/policies/shadow").await?.expect(200)?.json()
 }
 
 async fn evaluated(cluster: &Cluster, placements: u64) -> Result<Value> {
@@ -36,17 +39,17 @@ async fn evaluated(cluster: &Cluster, placements: u64) -> Result<Value> {
 
 #[test]
 fn a_shadow_is_compared_but_has_no_effect() {
-    run(async {
-        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
-        begin(&cluster, "highest-id", prebuilt("highest-id")?).await?;
+    scenario(async |cluster| {
+        start(cluster, 3).await?;
+        begin(cluster, "highest-id", prebuilt("highest-id")?).await?;
         let mut owners = [0; 3];
         for number in 0..9 {
-            let through = cluster.node(1 + number % 3);
-            let owner = placed_stream(&cluster, through, &format!("/shadowed/{number}")).await?;
+            let through = 1 + number % 3;
+            let owner = placed_stream(cluster, through, &format!("/shadowed/{number}")).await?;
             owners[usize::try_from(owner)? - 1] += 1;
         }
         ensure!(owners == [3; 3], "the shadow affected placement: {owners:?}");
-        let found = evaluated(&cluster, 9).await?;
+        let found = evaluated(cluster, 9).await?;
         let placements = &found["placements"];
         ensure!(placements["agreed"] == 3, "{found}");
         ensure!(placements["differed"]["other-node"]["count"] == 6, "{found}");
@@ -55,36 +58,37 @@ fn a_shadow_is_compared_but_has_no_effect() {
         // Both send requests to the owner.
         let routes = &found["routes"];
         ensure!(routes["judged"].as_u64() >= Some(9) && routes["agreed"] == routes["judged"], "{found}");
-        let stdout = cluster.node(1).command(&["policy", "shadow"]).await?;
+        let stdout = cluster.command(1, &["policy", "shadow"]).await?;
         ensure!(stdout.contains("placements: 9 evaluated, 3 matched"), "{stdout}");
-        let metric = cluster.node(1).admin().metric("headwater_policy_shadow_judged_total").await?;
+        let metric = cluster.api(1).metric("headwater_policy_shadow_judged_total").await?;
         ensure!(metric > 0.0, "the metric is zero");
-        cluster.settled().await?;
+        cluster.assert_converged().await;
 
         // A faulty shadow is reported and affects nothing else.
-        begin(&cluster, "loop", hostile(Entry::Place, Deed::Loop, When::Provoked)?).await?;
+        begin(cluster, "loop", hostile(Entry::Place, Deed::Loop, When::Provoked)?).await?;
         for number in 0..3 {
-            placed_stream(&cluster, cluster.node(1 + number), &format!("/boom/{number}")).await?;
+            placed_stream(cluster, 1 + number, &format!("/boom/{number}")).await?;
         }
-        let found = evaluated(&cluster, 3).await?;
+        let found = evaluated(cluster, 3).await?;
         ensure!(found["placements"]["differed"]["fuel"]["count"] == 3, "{found}");
-        for id in cluster.ids() {
+        for id in cluster.running() {
             ensure!(
-                fallbacks(&cluster, id).await? == 0,
+                fallbacks(cluster, id).await? == 0,
                 "the shadow's faults were counted as the active one's"
             );
         }
 
-        cluster.node(3).command(&["policy", "shadow", "--stop"]).await?;
+        cluster.command(3, &["policy", "shadow", "--stop"]).await?;
         eventually("the shadow to stop on node 2", || async {
-            let found = findings(&cluster).await?;
+            let found = findings(cluster).await?;
             ensure!(found["digest"].is_null(), "{found}");
             Ok(())
         })
         .await?;
-        let list = cluster.node(3).admin().policies().await?;
+        let list = cluster.api(3).policies().await?;
         let audit = list["audit"].as_array().context("no audit log")?;
         ensure!(audit.last().is_some_and(|last| last["change"] == "shadow-ended"), "{list}");
-        cluster.settled().await.map(|_| ())
+        cluster.assert_converged().await;
+        Ok(())
     });
 }
