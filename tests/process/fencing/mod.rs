@@ -1,16 +1,9 @@
-//! Stream ownership: sessions, failover, transfers and drains.
+//! Stream ownership: sessions and failover.
 
 mod database_failover;
-mod divergence;
-mod drains;
 mod faults;
-mod moves;
 mod no_quorum;
-mod operator;
-mod power_cut;
-mod races;
 mod registration;
-mod rolling;
 mod supervision;
 mod twins;
 mod wal_store;

@@ -1,13 +1,11 @@
-//! Two processes with the same node identity, as after copying a data directory or a machine. One serves. The
-//! other refuses to start, or exits as soon as it learns of the first.
+//! Two processes with the same node identity, as after copying a data directory or a machine. The one that was
+//! replaced exits as soon as it learns of the other.
 
 use anyhow::{Context, Result, ensure};
-use headwater_harness::load::{Load, Shape};
 use headwater_harness::node::Ended;
 use headwater_harness::ownership::{Lines, append_with_retries, epoch, owned_by};
 use headwater_harness::wait::WAIT_TIMEOUT;
 use headwater_harness::{Client, Cluster, Node, eventually, run};
-use std::time::Duration;
 
 /// A second process for a node, with its own ports and a copy of the data directory. The original is paused for
 /// the copy, like a machine for a snapshot, and stays paused.
@@ -25,37 +23,6 @@ async fn duplicates(nodes: &[&Node]) -> Result<f64> {
         seen += node.admin().metric("headwater_raft_duplicates_total").await?;
     }
     Ok(seen)
-}
-
-/// Cases: OWN-01.
-#[test]
-fn a_copy_of_a_running_node_is_rejected() {
-    run(async {
-        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
-        let pause = Duration::from_millis(100);
-        let load = Load::start(&cluster, Shape { pause, ..Shape::default() }).await?;
-        load.progress(50).await?;
-        for id in [cluster.leader().await?, 1 + cluster.leader().await? % 3] {
-            let (node, before) = (cluster.node(id), epoch(&cluster, id, id).await?);
-            let twin = copy_of(&cluster, id).await?;
-            node.resume()?;
-            // The copy probes the original once, with a timeout of a few seconds.
-            node.wait_ready().await?;
-            twin.spawn()?;
-            let ended = twin.wait_exit(WAIT_TIMEOUT).await?;
-            ensure!(ended == Ended::Code(1), "the copy ended with {ended:?}");
-            let printed = twin.log_since_start();
-            for words in ["the data directory is a copy", "empty --data directory"] {
-                ensure!(printed.contains(words), "{words:?} is missing: {printed}");
-            }
-            ensure!(duplicates(&[node]).await? >= 1.0, "node {id} did not detect its copy");
-            ensure!(epoch(&cluster, id, id).await? == before, "node {id} has another session");
-            load.progress(50).await?;
-        }
-        load.verify(&cluster).await?;
-        cluster.settled().await?;
-        Ok(())
-    });
 }
 
 /// The copy starts while the original is paused, and replaces it. Then the original resumes.

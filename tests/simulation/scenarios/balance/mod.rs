@@ -4,10 +4,13 @@ mod automatic;
 mod cold_pages;
 mod commands;
 mod constrained;
+mod drains;
 mod groups;
 mod locality;
+mod moves;
 mod placement;
 mod restarts;
+mod rolling;
 mod transfers;
 
 use crate::harness::{Cluster, until, url};

@@ -2,6 +2,7 @@
 
 mod pruning;
 mod redeployment;
+mod registration;
 mod removal;
 mod replacement;
 mod snapshots;

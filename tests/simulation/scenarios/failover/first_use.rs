@@ -1,8 +1,11 @@
 //! Concurrent first use of a name through all nodes. One create wins, the others see its result, and no
 //! acknowledged append is lost, whichever node becomes the owner.
 
+use crate::harness::operator::{add_latency, start};
+use crate::harness::{Cluster, url};
+use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
-use headwater_harness::{Client, Cluster, Response, prebuilt, run, scale};
+use headwater_harness::{Client, Response, prebuilt, scale};
 use std::collections::BTreeMap;
 use tokio::task::JoinSet;
 
@@ -21,8 +24,7 @@ struct Used {
     appended: Response,
 }
 
-async fn use_first(url: String, node: u64, content_type: &'static str) -> Result<Used> {
-    let client = Client::new();
+async fn use_first(client: Client, url: String, node: u64, content_type: &'static str) -> Result<Used> {
     let create = client.put(url.clone()).content_type(content_type).body(format!("{node}"));
     let created = create.follow().await?;
     let append = client.post(url).content_type(content_type).body(format!("{}", node + 3));
@@ -32,8 +34,8 @@ async fn use_first(url: String, node: u64, content_type: &'static str) -> Result
 /// Uses a new name through all nodes at once.
 async fn race(cluster: &Cluster, name: &str, content_types: [&'static str; 3]) -> Result<()> {
     let mut clients = JoinSet::new();
-    for (node, content_type) in cluster.ids().into_iter().zip(content_types) {
-        clients.spawn(use_first(cluster.url(node, name), node, content_type));
+    for (node, content_type) in cluster.running().into_iter().zip(content_types) {
+        clients.spawn(use_first(cluster.client(), url(node, name), node, content_type));
     }
     let mut used = Vec::new();
     while let Some(done) = clients.join_next().await {
@@ -61,8 +63,8 @@ async fn race(cluster: &Cluster, name: &str, content_types: [&'static str; 3]) -
             expected.insert((it.node + 3).to_string(), 1);
         }
     }
-    for node in cluster.nodes() {
-        let read = cluster.client().read_all(&node.url(name)).await?;
+    for node in cluster.running() {
+        let read = cluster.client().read_all(&url(node, name)).await?;
         let text = String::from_utf8(read.to_vec())?;
         ensure!(
             text.starts_with(&winner.node.to_string()),
@@ -71,7 +73,7 @@ async fn race(cluster: &Cluster, name: &str, content_types: [&'static str; 3]) -
         );
         let mut found = BTreeMap::new();
         text.chars().for_each(|c| *found.entry(c.to_string()).or_insert(0) += 1);
-        ensure!(found == expected, "through node {}: {text:?}, expected {expected:?}", node.id());
+        ensure!(found == expected, "through node {node}: {text:?}, expected {expected:?}");
     }
     cluster.agreed_owner(name).await.map(|_| ())
 }
@@ -79,29 +81,30 @@ async fn race(cluster: &Cluster, name: &str, content_types: [&'static str; 3]) -
 /// Cases: OWN-10.
 #[test]
 fn concurrent_creates_have_one_winner() {
-    run(async {
-        let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
+    scenario(async |cluster| {
+        add_latency(cluster, 3);
+        start(cluster, 3).await?;
         for round in 0..rounds() {
             let name = format!("/races/equal/{round}");
-            race(&cluster, &name, EQUAL).await.with_context(|| name.clone())?;
+            race(cluster, &name, EQUAL).await.with_context(|| name.clone())?;
             let name = format!("/races/different/{round}");
-            race(&cluster, &name, DIFFERENT).await.with_context(|| name.clone())?;
+            race(cluster, &name, DIFFERENT).await.with_context(|| name.clone())?;
         }
         // Place every stream on one node, so that most entry nodes are not the owner.
-        let admin = cluster.node(1).admin();
+        let admin = cluster.api(1);
         let put = admin.put_policy("highest-id", prebuilt("highest-id")?).await?.expect(201)?.json()?;
         admin.activate(put["digest"].as_str().context("no digest")?).await?;
         for round in 0..rounds() {
             let name = format!("/races/elsewhere/{round}");
-            race(&cluster, &name, EQUAL).await.with_context(|| name.clone())?;
-            ensure!(cluster.owner(&name).await? == Some(3), "the policy has every stream on node 3");
+            race(cluster, &name, EQUAL).await.with_context(|| name.clone())?;
+            ensure!(admin.stream(&name).await?["owner"] == 3, "the policy has every stream on node 3");
         }
         let mut second = 0.0;
-        for node in cluster.nodes() {
-            second += node.admin().metric("headwater_stream_places_redundant_total").await?;
+        for node in cluster.running() {
+            second += cluster.api(node).metric("headwater_stream_places_redundant_total").await?;
         }
         println!("{second} placements were redundant");
-        cluster.settled().await?;
+        cluster.assert_converged().await;
         Ok(())
     });
 }
