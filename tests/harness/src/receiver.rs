@@ -1,4 +1,4 @@
-//! A webhook receiver that records requests, sends configurable responses and can be taken down.
+//! A webhook receiver that records requests and sends configurable responses.
 
 use crate::{eventually, ports};
 use anyhow::{Context, Result, ensure};
@@ -30,22 +30,6 @@ pub struct Call {
     pub body: Value,
     /// The `Webhook-Signature` header.
     pub signature: String,
-}
-
-impl Call {
-    /// The generation of its wake.
-    pub fn generation(&self) -> u64 {
-        self.body["generation"].as_u64().unwrap_or_default()
-    }
-
-    /// A stream from the wake's snapshot.
-    pub fn stream(&self, path: &str) -> Result<&Value> {
-        let streams = self.body["streams"].as_array().context("no streams")?;
-        streams
-            .iter()
-            .find(|it| it["path"] == path)
-            .with_context(|| format!("{path} is not in {}", self.body))
-    }
 }
 
 struct Script {
@@ -82,7 +66,7 @@ impl Receiver {
         let script = Script { status: StatusCode::OK, location: None, body, calls: Vec::new() };
         let script = Arc::new(Mutex::new(script));
         let receiver = Receiver { port: ports::reserve(), tls, script, task: Mutex::new(None) };
-        receiver.up().await?;
+        receiver.accept().await?;
         Ok(receiver)
     }
 
@@ -101,15 +85,7 @@ impl Receiver {
         script.location = location;
     }
 
-    /// Stops listening and closes all connections.
-    pub fn down(&self) {
-        if let Some(task) = held(&self.task).take() {
-            task.abort();
-        }
-    }
-
-    /// Listens again, on the same port.
-    pub async fn up(&self) -> Result<()> {
+    async fn accept(&self) -> Result<()> {
         let listen = || async { Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, self.port)).await?) };
         let listener = eventually("the receiver's port", listen).await?;
         let (script, tls) = (self.script.clone(), self.tls.clone());
@@ -150,21 +126,13 @@ impl Receiver {
         })
         .await
     }
-
-    /// Checks that generations arrived in strictly increasing order.
-    pub fn each_generation_once(&self) -> Result<()> {
-        let generations: Vec<u64> = self.calls().iter().map(Call::generation).collect();
-        ensure!(
-            generations.windows(2).all(|pair| pair[0] < pair[1]),
-            "generations are out of order: {generations:?}"
-        );
-        Ok(())
-    }
 }
 
 impl Drop for Receiver {
     fn drop(&mut self) {
-        self.down();
+        if let Some(task) = held(&self.task).take() {
+            task.abort();
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Forming a cluster, and waiting for its nodes.
 
-use super::{Cluster, client_url, machine, sleep_ms, until};
+use super::{Cluster, machine, operator, sleep_ms, until};
 use anyhow::{Result, ensure};
 use headwater_harness::eventually;
 use headwater_metadata::Session;
@@ -40,18 +40,11 @@ impl Cluster {
 
     /// Like [`Cluster::start_three`], with further changes to the configuration.
     pub async fn start_three_with(&mut self, evict_after: u64, change: fn(&mut ServeConfig)) -> Result<()> {
-        self.configure(move |config| {
+        let configure = move |config: &mut ServeConfig| {
             config.evict_after = Duration::from_secs(evict_after);
-            // Redirects then use the same URLs as direct requests.
-            config.advertise = Some(client_url(config.node.0));
             change(config);
-        });
-        self.bootstrap(3).await;
-        for node in NODES {
-            self.wait_until_placeable(node).await?;
-        }
-        self.assert_converged().await;
-        Ok(())
+        };
+        operator::start_with(self, 3, configure).await
     }
 
     /// Starts a stopped node and waits until streams can be placed on it.

@@ -1,4 +1,4 @@
-//! Steps that the scenarios about placement share: starting nodes, placing streams and checking commands.
+//! Steps that many scenarios share: starting nodes, placing streams and checking commands.
 
 pub use super::command::Output;
 
@@ -24,6 +24,7 @@ pub async fn start_with(
     change: impl Fn(&mut ServeConfig) + 'static,
 ) -> Result<()> {
     cluster.configure(move |config| {
+        // Redirects then use the same URLs as direct requests.
         config.advertise = Some(client_url(config.node.0));
         change(config);
     });

@@ -1,33 +1,13 @@
 //! Starting a cluster, and sending it requests byte for byte.
 
-use crate::harness::{CLIENT_PORT, Cluster, client_url, machine, url};
+pub use crate::harness::operator::{placed_stream, start, start_with};
+
+use crate::harness::{CLIENT_PORT, Cluster, machine, url};
 use anyhow::{Context, Result, bail};
 use headwater_env::Connection;
 use headwater_harness::raw::{Head, request};
 use headwater_harness::sse::Events;
-use headwater_node::config::ServeConfig;
 use std::time::Duration;
-
-/// Starts nodes 1 to `count`, and waits until streams can be placed on all of them.
-pub async fn start(cluster: &mut Cluster, count: u64) -> Result<()> {
-    start_with(cluster, count, |_| {}).await
-}
-
-/// Like [`start`], with changes to the configuration.
-pub async fn start_with(cluster: &mut Cluster, count: u64, change: fn(&mut ServeConfig)) -> Result<()> {
-    cluster.configure(move |config| {
-        // Redirects then use the same URLs as direct requests.
-        config.advertise = Some(client_url(config.node.0));
-        change(config);
-    });
-    cluster.bootstrap(count).await;
-
-    for node in 1..=count {
-        cluster.wait_until_placeable(node).await?;
-    }
-    cluster.assert_converged().await;
-    Ok(())
-}
 
 /// Kills all nodes at once, restarts them and waits until they are ready.
 pub async fn restart_all(cluster: &mut Cluster) -> Result<()> {
@@ -56,14 +36,6 @@ pub fn add_latency(cluster: &Cluster) {
 /// Any other running node.
 pub fn other_than(cluster: &Cluster, node: u64) -> u64 {
     cluster.running().into_iter().find(|other| *other != node).expect("no other node is running")
-}
-
-/// Creates a stream through a node and appends one record, so that it is placed and open. Returns its owner.
-pub async fn placed_stream(cluster: &Cluster, through: u64, stream: &str) -> Result<u64> {
-    let client = cluster.client();
-    client.create(url(through, stream)).await?;
-    client.append(url(through, stream), format!("first of {stream}\n")).await?;
-    cluster.agreed_owner(stream).await
 }
 
 /// Sends one request on a new connection. Returns the response's head and body.
