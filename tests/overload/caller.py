@@ -5,29 +5,12 @@ import ssl
 import threading
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass
 
+from testkit.client import Reply, send
+from testkit.waiting import Failure
 from wire import LOOPBACK
 
 RETRIED = (429, 502, 503)
-
-
-class Failure(Exception):
-    """The node broke a promise."""
-
-
-@dataclass(frozen=True)
-class Reply:
-    status: int
-    headers: http.client.HTTPMessage
-    body: bytes
-
-    @property
-    def offset(self) -> str:
-        return self.headers["stream-next-offset"]
-
-    def __str__(self) -> str:
-        return f"{self.status} {self.body[:200].decode(errors='replace')}"
 
 
 class Caller:
@@ -50,12 +33,9 @@ class Caller:
         if self.connection.sock is None:
             self.connects += 1
         try:
-            self.connection.request(method, target, body or None, headers)
-            response = self.connection.getresponse()
-            return Reply(response.status, response.headers, response.read())
-        except (OSError, http.client.HTTPException) as error:
-            self.connection.close()
-            return repr(error)
+            return send(self.connection, method, target, headers, body)
+        except Failure as failure:
+            return str(failure)
 
     def call(self, method: str, target: str, headers: Mapping[str, str] | None = None, body: bytes = b"") -> Reply:
         """Retries as docs/errors.md says, so the request must be safe to repeat."""
@@ -70,23 +50,3 @@ class Caller:
             if not is_retried or time.monotonic() + delay > deadline or self.is_over.wait(delay):
                 raise Failure(f"{method} {target[:40]} failed with {reply}")
             self.retries += 1
-
-
-class Producer:
-    """Creates a stream, and appends to it exactly once."""
-
-    def __init__(self, caller: Caller, name: str, content_type: str) -> None:
-        self.caller, self.name, self.content_type = caller, name, content_type
-        self.sequence = 0
-        self.tail = caller.call("PUT", name, {"content-type": content_type}).offset
-
-    def append(self, data: bytes) -> None:
-        headers = {
-            "content-type": self.content_type,
-            "producer-id": "overload",
-            "producer-epoch": "0",
-            "producer-seq": str(self.sequence),
-        }
-        reply = self.caller.call("POST", self.name, headers, data)
-        self.sequence += 1
-        self.tail = reply.headers.get("stream-next-offset", self.tail)

@@ -22,6 +22,7 @@ from namespace import NoNamespace, enter_namespace
 from pairs import PairLoad, all_pairs
 from settings import RESULTS, TARGET
 from spread import SPREAD
+from testkit.processes import print_logs
 from tls import TLS
 from trial import Load, Options, run_trial
 
@@ -44,6 +45,10 @@ def passes(name: str, options: Options) -> bool:
         summary, failures = asyncio.run(run_trial(load, options, logs))
     except Exception:  # noqa: BLE001 - The other cases must still run.
         summary, failures = "no result", [traceback.format_exc()]
+    else:
+        # An exception has already printed them.
+        if failures:
+            print_logs(*logs.glob("*.log"))
 
     print(f"{'FAIL' if failures else 'ok  '} {name} ({time.monotonic() - began:.0f} s): {summary}", flush=True)
     if failures:

@@ -6,9 +6,10 @@ import json
 from contextlib import closing
 
 from behaviours import QUICK_READ, RETRY_AFTER, SLOW_READ, SLOW_READ_PAUSE, Tally, drain
-from caller import Failure, Producer
 from http1 import Http1Exchange, Http1Pool
 from payloads import BINARY
+from testkit.producer import Producer
+from testkit.waiting import Failure
 from wire import Request
 
 MAX_RESPONSES = 100

@@ -6,11 +6,12 @@ from contextlib import closing
 from pathlib import Path
 
 from behaviours import drain
-from caller import Failure, Producer
 from container import Container
 from http1 import Http1Exchange, Http1Pool
 from nodes import Nodes
 from payloads import TEXT
+from testkit.producer import Producer
+from testkit.waiting import Failure
 from trial import Hold, Load
 from wire import Dialer, Request
 from witnesses import EVENT_SOURCE, Witnesses

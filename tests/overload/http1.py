@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 
-from caller import Failure
+from testkit.waiting import Failure
 from wire import LOOPBACK, Dialer, Exchange, Pool, Request, Socket
 
 # Small, so that a stalled client takes little more than the head.

@@ -7,7 +7,7 @@ from abc import ABC, abstractmethod
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
-from caller import Caller, Producer, Reply
+from caller import Caller
 from nodes import AS_ADMIN, Nodes
 from payloads import (
     CONTENT_TYPES,
@@ -22,6 +22,8 @@ from payloads import (
     with_longest_head,
 )
 from settings import MIB
+from testkit.client import Reply
+from testkit.producer import Producer
 from wire import Headers, Request
 
 # Just within what docs/limits.md calls a small append.

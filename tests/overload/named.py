@@ -8,13 +8,15 @@ from contextlib import closing
 
 from background import Background, background
 from behaviours import Turn, run_client, stalled
-from caller import Caller, Failure, Producer
+from caller import Caller
 from follower import Follower
 from http1 import Http1Pool
 from kinds import NDJSON, SMALL
 from namespace import send_queues
 from nodes import Nodes
 from payloads import BINARY, TEXT, letters
+from testkit.producer import Producer
+from testkit.waiting import Failure
 from trial import Hold, Load
 from wire import Dialer, Request
 

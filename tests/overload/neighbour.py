@@ -8,7 +8,9 @@ import random
 import threading
 import time
 
-from caller import Caller, Failure, Producer
+from caller import Caller
+from testkit.producer import Producer
+from testkit.waiting import Failure
 
 PAUSE = 0.1
 MAX_ROUNDS = 2_000

@@ -18,12 +18,12 @@ from behaviours import (
     slow,
     stalled,
 )
-from caller import Failure
 from http1 import Http1Pool
 from http2 import Http2Pool
 from kinds import KINDS
 from nodes import LIMIT, Nodes
 from payloads import LONGEST_HEAD
+from testkit.waiting import Failure
 from trial import Hold, Load
 from wire import Dialer, Pool, Request
 from witnesses import EVENT_SOURCE, Witnesses

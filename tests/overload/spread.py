@@ -7,12 +7,13 @@ from functools import partial
 
 from background import Background, background
 from behaviours import QUICK_READ, RETRY_AFTER, SLOW_READ, drain
-from caller import Failure, Producer
 from http1 import Http1Pool
 from http2 import Http2Pool
 from nodes import Nodes
 from payloads import TEXT, letters
 from settings import MIB
+from testkit.producer import Producer
+from testkit.waiting import Failure
 from trial import Hold, Load
 from wire import Dialer, Exchange, Pool, Request
 

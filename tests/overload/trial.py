@@ -9,11 +9,12 @@ from pathlib import Path
 
 from background import background
 from behaviours import Tally
-from caller import Failure, Producer
 from neighbour import Neighbour
 from nodes import KILLED_ABOVE, LIMIT, Node, Nodes, Setup, running_nodes
 from payloads import BINARY, payload
 from settings import MIB
+from testkit.producer import Producer
+from testkit.waiting import Failure
 
 # Thousands of stalled sockets with the default buffers would use up the machine's memory for TCP.
 SMALL_SOCKET_BUFFER = 32 << 10

@@ -8,11 +8,12 @@ from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
-from caller import Failure, Producer
 from nodes import Nodes
 from payloads import TEXT, payload
-from servers import DIES_WITH_PARENT
 from settings import MIB
+from testkit.processes import DIES_WITH_PARENT
+from testkit.producer import Producer
+from testkit.waiting import Failure
 from wire import LOOPBACK
 
 PROGRAM = Path(__file__).with_name("witness.js")

@@ -4,20 +4,29 @@ target/tools/python/bin/python -B -m pytest tests/clients/python_client --binary
 """
 
 import uuid
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Generator, Iterator
 from pathlib import Path
 
 import httpx
 import pytest
 from headwater_client import AsyncHeadwater
+from testkit.processes import end_of_log
 
 from faults import PATIENCE, Network
-from servers import TOKEN, Cluster, dev_cluster
+from servers import LOGS, TOKEN, Cluster, dev_cluster
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--binary", type=Path, help="a test build of the server")
     parser.addoption("--uvloop", action="store_true", help="run the asynchronous tests on uvloop")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    report = yield
+    if report.failed:
+        report.sections += [("Log of a server", end_of_log(log)) for log in LOGS]
+    return report
 
 
 @pytest.fixture(autouse=True)

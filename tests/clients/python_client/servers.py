@@ -1,25 +1,30 @@
-"""Starts servers on loopback. Each exits when its stdin is closed, so none outlives the tests."""
+"""Starts servers on loopback. None outlives the tests."""
 
 import json
 import os
-import socket
 import subprocess
+import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from testkit.processes import Child, reserve_port
+from testkit.waiting import PATIENCE
+
 ROOT = Path(__file__).resolve().parents[3]
 PACKAGE = ROOT / "host/client/python"
 TOKEN = "0123456789abcdef0123456789abcdef"
 ENVIRONMENT = {name: value for name, value in os.environ.items() if name.startswith("HEADWATER_TEST_")}
+ENVIRONMENT["HEADWATER_LOG"] = "info,openraft=off"
 WITH_TOKEN = ENVIRONMENT | {"HEADWATER_APP_TOKEN": TOKEN}
-DEV = ["dev", "--port=0", "--dir=dev", "--temporary", "--exit-with-stdin", "--json"]
+DEV = ["dev", "--port=0", "--dir=dev", "--temporary", "--json"]
 REFERENCE_SERVER = """
 import { DurableStreamTestServer } from "@durable-streams/server"
 console.log(await new DurableStreamTestServer({ port: 0 }).start())
-process.stdin.on("end", () => process.exit()).resume()
 """
+# The logs of the servers that are running.
+LOGS: set[Path] = set()
 
 
 @dataclass(frozen=True)
@@ -34,44 +39,50 @@ class Cluster:
 
 
 @contextmanager
-def running(command: list[str], directory: Path, env: dict[str, str], *fds: int) -> Iterator[subprocess.Popen[str]]:
-    pipe = subprocess.PIPE
-    with subprocess.Popen(command, cwd=directory, env=env, stdin=pipe, stdout=pipe, text=True, pass_fds=fds) as process:
+def running(command: list[str], directory: Path, env: dict[str, str], *fds: int) -> Iterator[Child]:
+    """Shuts the server down gracefully after the block."""
+    with tempfile.NamedTemporaryFile() as log, Child(command, env, Path(log.name), directory, fds) as child:
+        LOGS.add(child.log)
         try:
-            yield process
+            yield child
         finally:
-            process.terminate()
+            LOGS.remove(child.log)
+        child.process.terminate()
+        child.process.wait(PATIENCE)
 
 
-def first_line(process: subprocess.Popen[str]) -> str:
-    assert process.stdout
-    return str(process.stdout.readline()).strip()
+def first_line(child: Child, start: str) -> str:
+    """Waits for a complete line of output that begins with `start`."""
+
+    def matches() -> list[str]:
+        return [line for line in child.log.read_text().split("\n")[:-1] if line.startswith(start)]
+
+    child.wait_for("its address", matches)
+    return matches()[0]
 
 
 @contextmanager
 def dev_cluster(binary: Path, parent: Path, *flags: str) -> Iterator[Cluster]:
-    with running([str(binary), *DEV, *flags, "--", "--auth=required"], parent, WITH_TOKEN) as process:
-        nodes = json.loads(first_line(process))["nodes"]
+    with running([str(binary), *DEV, *flags, "--", "--auth=required"], parent, WITH_TOKEN) as child:
+        nodes = json.loads(first_line(child, "{"))["nodes"]
         yield Cluster(binary, [node["url"] for node in nodes], [node["admin_url"] for node in nodes])
 
 
 @contextmanager
 def unfinalized_node(binary: Path, parent: Path) -> Iterator[str]:
     environment = ENVIRONMENT | {"HEADWATER_FAULTS": "raft.bootstrap.v14=error"}
-    with running([str(binary), *DEV, "--nodes=1"], parent, environment) as process:
-        yield json.loads(first_line(process))["nodes"][0]["url"]
+    with running([str(binary), *DEV, "--nodes=1"], parent, environment) as child:
+        yield json.loads(first_line(child, "{"))["nodes"][0]["url"]
 
 
 @contextmanager
 def reference_server() -> Iterator[str]:
-    with running(["node", "--input-type=module", "-e", REFERENCE_SERVER], ROOT / "tests", dict(os.environ)) as process:
-        yield first_line(process)
+    with running(["node", "--input-type=module", "-e", REFERENCE_SERVER], ROOT / "tests", dict(os.environ)) as child:
+        yield first_line(child, "http://")
 
 
 @contextmanager
 def reserved_port() -> Iterator[int]:
     """Refuses connections until a server of the test listens on it. Linux gives it to no one else meanwhile."""
-    with socket.socket() as holder:
-        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        holder.bind(("127.0.0.1", 0))
+    with reserve_port() as holder:
         yield holder.getsockname()[1]

@@ -1,7 +1,8 @@
 """Records a node whose metadata is in its engine, and whose archived snapshot has several parts."""
 
-from node import Node, Workspace, wait_until
+from node import Node, Workspace
 from storage import Workload, producer
+from testkit.waiting import eventually
 from transcript import TEXT, Transcript
 
 IDLE_STREAMS = 60
@@ -61,11 +62,11 @@ def record(workspace: Workspace) -> None:
     workload = Workload(node)
     write_streams(workload)
     node.ok("POST /admin/erasure", {"deadline": "30d"})
-    wait_until("the release of all streams", lambda: node.get("/admin/nodes/1")["opened"] == 0)
+    eventually("the release of all streams", lambda: node.get("/admin/nodes/1")["opened"] == 0)
     push_large_policies(node)
-    wait_until("a manifest and two parts", lambda: len(workload.snapshots("store/meta/*")) == 3)
+    eventually("a manifest and two parts", lambda: len(workload.snapshots("store/meta/*")) == 3)
     workload.force_snapshots(node.data)
-    wait_until("the pruning", lambda: len(list(workspace.root.glob("store/meta/*/log/*"))) < RUNS)
+    eventually("the pruning", lambda: len(list(workspace.root.glob("store/meta/*/log/*"))) < RUNS)
     node.kill()
     check_files(node)
     workspace.archive("wal-aged", node.data, "store")

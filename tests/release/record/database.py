@@ -8,7 +8,8 @@ import tempfile
 from pathlib import Path
 from typing import Self
 
-from node import reserve_port, wait_until
+from testkit.processes import reserve_port
+from testkit.waiting import eventually
 
 NAME = "headwater"
 # Runs the server if the recorder runs as root, which PostgreSQL refuses.
@@ -31,7 +32,7 @@ class Database:
         self.run("initdb", "--username", NAME, "--auth=trust", "--no-sync", "data")
         command = [str(self.programs / "postgres"), "-D", "data", "-h", "127.0.0.1", "-p", self.port, "-k", ""]
         self.process = subprocess.Popen(command, cwd=self.directory, user=self.user, stderr=subprocess.DEVNULL)
-        wait_until("PostgreSQL", lambda: self.run("pg_isready", check=False).endswith("accepting connections\n"))
+        eventually("PostgreSQL", lambda: self.run("pg_isready", check=False).endswith("accepting connections\n"))
         self.run("createdb", NAME)
         return self
 

@@ -1,8 +1,9 @@
 """Records the files of a cluster with a node that is set aside and a policy on probation."""
 
-from node import Node, Workspace, wait_until
+from node import Node, Workspace
 from storage import Workload
 from tap import Tap
+from testkit.waiting import eventually
 from transcript import Transcript
 
 
@@ -11,7 +12,7 @@ def start_and_set_aside(node: Node, observer: Node) -> None:
     tap = Tap(node)
     node.start()
     tap.is_cut = True
-    wait_until("a node to be set aside", lambda: observer.get(f"/admin/nodes/{node.id}").get("set_aside"))
+    eventually("a node to be set aside", lambda: observer.get(f"/admin/nodes/{node.id}").get("set_aside"))
 
 
 def record(workspace: Workspace) -> None:
@@ -26,8 +27,8 @@ def record(workspace: Workspace) -> None:
     third.kill()
     first.ok("DELETE /admin/nodes/3")
     second.kill()
-    wait_until("the eviction", lambda: first.get("/admin/nodes/2")["state"] == "evicted")
-    wait_until("the recoveries", lambda: not first.get("/admin/cluster")["recoveries"])
+    eventually("the eviction", lambda: first.get("/admin/nodes/2")["state"] == "evicted")
+    eventually("the recoveries", lambda: not first.get("/admin/cluster")["recoveries"])
     Workload(first).force_snapshots(first.data)
     first.kill()
     workspace.archive("set-aside", first.data, "store")

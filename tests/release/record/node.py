@@ -3,15 +3,18 @@
 import http.client
 import json
 import shutil
-import socket
 import subprocess
 import tarfile
 import tempfile
 import time
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from collections.abc import Iterable
+from contextlib import closing
 from pathlib import Path
 from typing import Any, Self
+
+from testkit.client import Reply, send
+from testkit.processes import Child, print_logs, reserve_port, serve_command
+from testkit.waiting import eventually
 
 Json = dict[str, Any]
 TIMEOUT = 60
@@ -20,40 +23,6 @@ ROOT = "{root}"
 POLICY_CONFIG = (
     "refuse /s/refused\npanic /s/panic\nreject-header x-status\nlowest /s/\ngroup /s/rooms/\ncontext /s/rooms/\n"
 )
-
-
-def wait_until(what: str, condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + TIMEOUT
-    while time.monotonic() < deadline:
-        try:
-            if condition():
-                return
-        except ConnectionError:
-            pass
-        time.sleep(0.05)
-    raise TimeoutError(f"timed out waiting for {what}")
-
-
-def reserve_port() -> socket.socket:
-    """Binds without listening: a node can listen on the port, but the kernel assigns it to nobody else."""
-    reserved = socket.socket()
-    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    reserved.bind(("127.0.0.1", 0))
-    return reserved
-
-
-@dataclass
-class Response:
-    status: int
-    headers: dict[str, str]
-    text: str
-
-    def json(self) -> Any:
-        return json.loads(self.text)
-
-    @property
-    def offset(self) -> str:
-        return self.headers["stream-next-offset"]
 
 
 class Workspace:
@@ -77,7 +46,7 @@ class Workspace:
             process.kill()
             process.wait()
         if error:
-            print(f"node logs are in {self.root}")
+            print_logs(*self.root.glob("*.log"))
         else:
             shutil.rmtree(self.root)
 
@@ -131,28 +100,23 @@ class Node:
         return f"127.0.0.1:{self.sockets[listener].getsockname()[1]}"
 
     def spawn(self) -> None:
-        root = self.workspace.root
-        command = [str(self.workspace.binary), "serve", f"--node-id={self.id}", f"--data={self.data}"]
-        command += [
-            f"--store={self.workspace.store}",
-            "--cluster-secret-file=secret",
-            "--allow-loopback-webhooks",
-        ]
+        workspace = self.workspace
+        command = serve_command(workspace.binary, self.id, Path(self.data), workspace.store, Path("secret"))
         command += [f"--{listener}={self.address(listener)}" for listener in self.sockets]
-        with (root / f"node-{self.id}.log").open("ab") as log:
-            self.process = subprocess.Popen(command + self.flags, cwd=root, env={}, stderr=log)
-        self.workspace.processes.append(self.process)
+        command += ["--allow-loopback-webhooks", *self.flags]
+        self.child = Child(command, {}, workspace.root / f"node-{self.id}.log", workspace.root)
+        self.process = self.child.process
+        workspace.processes.append(self.process)
 
     def start(self) -> Self:
         self.spawn()
-        wait_until("readiness", lambda: self.send("GET /ready").status == 200)
-        wait_until("a load report", lambda: self.get(f"/admin/nodes/{self.id}")["load"])
-        wait_until("an active policy", lambda: self.get("/admin/cluster")["policy"]["name"] != "native")
+        self.child.wait_for("readiness", lambda: self.send("GET /ready").status == 200)
+        self.child.wait_for("a load report", lambda: self.get(f"/admin/nodes/{self.id}")["load"])
+        self.child.wait_for("an active policy", lambda: self.get("/admin/cluster")["policy"]["name"] != "native")
         return self
 
     def kill(self) -> None:
-        self.process.kill()
-        self.process.wait()
+        self.child.kill()
 
     def headers(self, request: str, headers: dict[str, str] | None) -> dict[str, str]:
         """Adds the node's token for streams or for the admin API, unless the request has other credentials."""
@@ -162,22 +126,16 @@ class Node:
         needs_token = self.token and " /s/" in request and "signature=" not in request
         return ({"authorization": f"Bearer {self.token}"} if needs_token else {}) | (headers or {})
 
-    def send(self, request: str, body: Any = "", headers: dict[str, str] | None = None) -> Response:
+    def send(self, request: str, body: Any = "", headers: dict[str, str] | None = None) -> Reply:
         """Sends `METHOD /path` to the listener that serves the path. A body is text, `@file` or JSON."""
         method, path = request.split()
         text = body if isinstance(body, str) else json.dumps(body)
         data = (self.workspace.root / text[1:]).read_bytes() if text.startswith("@") else text.encode()
         listener = "admin" if path.startswith(("/admin", "/health", "/ready", "/metrics")) else "listen"
-        connection = http.client.HTTPConnection(self.address(listener), timeout=TIMEOUT)
-        try:
-            connection.request(method, path, data or None, self.headers(request, headers))
-            response = connection.getresponse()
-            received = {name.lower(): value for name, value in response.getheaders()}
-            return Response(response.status, received, response.read().decode())
-        finally:
-            connection.close()
+        with closing(http.client.HTTPConnection(self.address(listener), timeout=TIMEOUT)) as connection:
+            return send(connection, method, path, self.headers(request, headers), data)
 
-    def ok(self, request: str, body: Any = "", headers: dict[str, str] | None = None) -> Response:
+    def ok(self, request: str, body: Any = "", headers: dict[str, str] | None = None) -> Reply:
         response = self.send(request, body, headers)
         assert response.status < 400, f"{request}: {response}"
         return response
@@ -187,7 +145,7 @@ class Node:
 
     def purge(self) -> None:
         request = {"index": self.ok("POST /admin/purge", {}).json()["index"]}
-        wait_until("the purge", lambda: self.ok("POST /admin/purge", request).json()["step"] == "done")
+        eventually("the purge", lambda: self.ok("POST /admin/purge", request).json()["step"] == "done")
 
     def activate_policy(self) -> None:
         self.ok("PUT /admin/policies/custom", "@policy.wasm")

@@ -3,9 +3,10 @@
 import http.client
 import json
 
-from node import TIMEOUT, Node, Workspace, wait_until
+from node import TIMEOUT, Node, Workspace
 from peers import describe, save
 from tap import Exchange, Tap
+from testkit.waiting import eventually
 from transcript import TEXT, Transcript
 
 STREAM = "/s/pushed"
@@ -39,7 +40,7 @@ def has_pushes(exchange: Exchange) -> bool:
 
 def record_pushes(owner: Node, relay: Node, tap: Tap) -> None:
     # Only an owner with a lease pushes.
-    wait_until("a lease", lambda: "\nheadwater_raft_leases_renewed_total 0\n" not in owner.ok("GET /metrics").text)
+    eventually("a lease", lambda: "\nheadwater_raft_leases_renewed_total 0\n" not in owner.ok("GET /metrics").text)
 
     reader = http.client.HTTPConnection(relay.address("listen"), timeout=TIMEOUT)
     reader.request("GET", f"{STREAM}?offset=now&live=sse")
@@ -49,7 +50,7 @@ def record_pushes(owner: Node, relay: Node, tap: Tap) -> None:
         assert any(text.encode() in line for line in events), f"the reader did not get {text}"
 
     owner.ok(f"POST {STREAM}", "", {"stream-closed": "true"})
-    wait_until("the end of the pushes", lambda: any(map(has_pushes, tap.exchanges)))
+    eventually("the end of the pushes", lambda: any(map(has_pushes, tap.exchanges)))
     reader.close()
 
     [exchange] = filter(has_pushes, tap.exchanges)

@@ -5,9 +5,11 @@ from collections.abc import Iterable
 
 import aged
 from health import start_and_set_aside
-from node import Json, Node, Workspace, reserve_port, wait_until
+from node import Json, Node, Workspace
 from storage import DAY, Workload
 from tap import Exchange, Tap
+from testkit.processes import reserve_port
+from testkit.waiting import eventually
 from transcript import JSON, NDJSON, TEXT
 
 # `Ok(Digests(..))` in MessagePack. It follows the byte for the protocol.
@@ -43,7 +45,7 @@ def announce_outage(workspace: Workspace, tap: Tap) -> Exchange:
             node.send("POST /s/a", "refused;", TEXT | {"authorization": "Bearer unverified"})
             return any(e.path == "/forward/outage" for e in tap.exchanges)
 
-        wait_until("the announcement", is_announced)
+        eventually("the announcement", is_announced)
 
     return next(e for e in tap.exchanges if e.path == "/forward/outage")
 
@@ -107,7 +109,7 @@ def record_follower(workspace: Workspace) -> None:
     tap = Tap(follower)
     for node in (first, second, follower):
         node.start()
-    wait_until("three voters", lambda: follower.get("/admin/cluster")["voters"] == [1, 2, 3])
+    eventually("three voters", lambda: follower.get("/admin/cluster")["voters"] == [1, 2, 3])
     time.sleep(1)
     follower.kill()
     workspace.archive("peer-follower", follower.data, "store")
@@ -117,7 +119,7 @@ def record_follower(workspace: Workspace) -> None:
     for _ in range(300):
         second.ok("POST /admin/nodes/2", {"slots": 2})
     first.kill()
-    wait_until("the loss of quorum", lambda: not second.get("/admin/cluster")["quorum"])
+    eventually("the loss of quorum", lambda: not second.get("/admin/cluster")["quorum"])
     follower.start()
     first.start()
     workload = Workload(first)
@@ -129,22 +131,22 @@ def record_follower(workspace: Workspace) -> None:
     first.ok(f"DELETE /admin/pins/{pin['id']}")
     first.ok("POST /admin/policies/shadow", {"digest": "configured", "config": "highest /s/"})
     first.ok("POST /admin/transfer", {"stream": "/s/plain", "to": 3})
-    wait_until("the transfer", lambda: first.get("/admin/streams/s/plain")["owner"] == 3)
+    eventually("the transfer", lambda: first.get("/admin/streams/s/plain")["owner"] == 3)
     first.ok("POST /s/plain", "redirected;", TEXT)
     # A release records a running timer, and a recovery records reasons.
     first.ok("POST /admin/transfer", {"stream": "/s/timed/logged", "to": 3})
-    wait_until("the transfer", lambda: first.get("/admin/streams/s/timed/logged")["owner"] == 3)
+    eventually("the transfer", lambda: first.get("/admin/streams/s/timed/logged")["owner"] == 3)
     workload.write_endings("recovered")
     first.kill()
     first.start()
-    wait_until("the recovery", lambda: not first.get("/admin/cluster")["recoveries"])
+    eventually("the recovery", lambda: not first.get("/admin/cluster")["recoveries"])
     first.ok("POST /admin/policies/activate", {"digest": "custom", "probation": "1s"})
     start_and_set_aside(Node(workspace, 4, f"{flags} --evict-after 60s"), first)
     seen = len(tap.exchanges)
-    wait_until("a digest request", lambda: any(e.path == "/state" for e in tap.exchanges[seen:]))
+    eventually("a digest request", lambda: any(e.path == "/state" for e in tap.exchanges[seen:]))
     assert follower.get("/admin/cluster")["leader"] == 2
     second.process.terminate()
-    wait_until("the leadership transfer", lambda: any(e.path == "/raft/transfer" for e in tap.exchanges))
+    eventually("the leadership transfer", lambda: any(e.path == "/raft/transfer" for e in tap.exchanges))
 
     end = [e.path for e in tap.exchanges].index("/raft/transfer")
     exchanges = tap.exchanges[: end + 1]

@@ -3,8 +3,9 @@
 import shutil
 import time
 
-from node import TIMEOUT, Node, Workspace, wait_until
+from node import TIMEOUT, Node, Workspace
 from storage import Workload, producer
+from testkit.waiting import eventually
 from transcript import TEXT, Transcript
 
 FLAGS = "--auto-restore --initial-policy policy.wasm --label zone=a --snapshot-every 20 --evict-after 2s"
@@ -24,7 +25,7 @@ def write_generation(workload: Workload, number: int) -> None:
     workload.write("PUT", f"chats/{number}", "")
     workload.write("POST", f"chats/{number}", f"chat {number};")
     workload.write("POST", "plain", f"generation {number};", producer("writer", 1, number))
-    wait_until("the cleanup", lambda: attempts(workload.node) == 0)
+    eventually("the cleanup", lambda: attempts(workload.node) == 0)
 
 
 def write_generations(workload: Workload) -> None:
@@ -57,7 +58,7 @@ def interrupt_restore(node: Node, pattern: str) -> None:
     wipe(node)
     node.spawn()
     deadline = time.monotonic() + TIMEOUT
-    # `wait_until` polls too slowly: the cleanup follows the claim within milliseconds.
+    # `eventually` polls too slowly: the cleanup follows the claim within milliseconds.
     while set(store.glob(pattern)) <= before:
         assert time.monotonic() < deadline, "timed out waiting for the restore"
     node.kill()

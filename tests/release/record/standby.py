@@ -2,8 +2,9 @@
 
 import json
 
-from node import ROOT, Json, Node, Workspace, wait_until
+from node import ROOT, Json, Node, Workspace
 from storage import Workload, check_endings
+from testkit.waiting import eventually
 from transcript import TEXT, Transcript
 
 APP_TOKEN = "release-fixture-app-token-0123456789"
@@ -43,7 +44,7 @@ def read_starts(workspace: Workspace) -> list[Json]:
 
 def start(workspace: Workspace, data: str) -> Node:
     node = container(workspace, data).start()
-    wait_until("a complete start", lambda: read_starts(workspace)[-1]["is_complete"])
+    eventually("a complete start", lambda: read_starts(workspace)[-1]["is_complete"])
     return node
 
 
@@ -54,15 +55,15 @@ def write_starts(workspace: Workspace) -> Node:
     # It waits 5 s for the session of the killed process.
     failed = container(workspace, "data-failed")
     failed.spawn()
-    wait_until("the record of the start", lambda: len(read_starts(workspace)) == 2)
+    eventually("the record of the start", lambda: len(read_starts(workspace)) == 2)
     failed.kill()
 
     standby = start(workspace, "data-standby")
     successor = start(workspace, "data-stopped")
-    wait_until("a probe", (workspace.root / "store/standby/probe").exists)
+    eventually("a probe", (workspace.root / "store/standby/probe").exists)
     successor.process.terminate()
     successor.process.wait()
-    wait_until("the return", lambda: all(read_starts(workspace)[-1][key] for key in ("is_return", "is_complete")))
+    eventually("the return", lambda: all(read_starts(workspace)[-1][key] for key in ("is_return", "is_complete")))
     return standby
 
 
@@ -110,7 +111,7 @@ def record(workspace: Workspace) -> None:
 
     node = start(workspace, "data-1")
     workload.node = node
-    wait_until("an answer to a probe", lambda: has_answered_a_probe(workspace))
+    eventually("an answer to a probe", lambda: has_answered_a_probe(workspace))
     assert standby.send("GET /__ds/ready").status == 503
     standby.kill()
     workload.write_endings("logged")

@@ -7,7 +7,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from database import Database
-from node import ROOT, Json, Node, Workspace, wait_until
+from node import ROOT, Json, Node, Workspace
+from testkit.waiting import eventually
 from transcript import JSON, TEXT, Transcript
 
 CENTURY = 100 * 365 * 86400
@@ -97,7 +98,7 @@ class Workload:
         node.ok("POST /s/trimmed", "kept;", TEXT)
         node.ok("POST /admin/streams/s/trimmed/retention", {"age": f"{CENTURY}s", "bytes": 1 << 20})
         node.ok("POST /admin/streams/s/trimmed/trim", {"before": start})
-        wait_until("a commit", lambda: all(map(self.is_committed, [*self.contents, "json", "trimmed"])))
+        eventually("a commit", lambda: all(map(self.is_committed, [*self.contents, "json", "trimmed"])))
         self.write_endings("committed")
         self.erase()
 
@@ -105,7 +106,7 @@ class Workload:
         """Closes a stream for each reason, and starts the timers of an open and of an unwritten stream."""
         silent = f"ended/{stage}-abandoned"
         self.write("PUT", silent, "silent;", {"headwater-close-after": "1"})
-        wait_until("the timer", lambda: "stream-closed" in self.node.ok(f"HEAD /s/{silent}").headers)
+        eventually("the timer", lambda: "stream-closed" in self.node.ok(f"HEAD /s/{silent}").headers)
         closed = {"stream-closed": "true"}
         self.write("PUT", f"ended/{stage}-failed", "", closed | {"headwater-close-reason": "failed"})
         self.write("PUT", f"ended/{stage}-stopped", "first;")

@@ -4,7 +4,8 @@ import json
 import time
 from typing import Any
 
-from node import Json, Node, Response, Workspace
+from node import Json, Node, Workspace
+from testkit.client import Reply
 
 TEXT = {"content-type": "text/plain"}
 JSON = {"content-type": "application/json"}
@@ -14,7 +15,7 @@ URL = "{url}"
 PINNED_HEADERS = ("stream-", "producer-", "headwater-", "content-type", "cache-control", "allow", "etag")
 
 
-def parse_body(response: Response) -> Any:
+def parse_body(response: Reply) -> Any:
     content_type = response.headers.get("content-type", "")
     if content_type == NDJSON["content-type"]:
         # The entries of a batch finish in any order.
@@ -34,7 +35,7 @@ class Transcript:
 
     def http(
         self, status: int, request: str, body: Any = "", headers: dict[str, str] | None = None
-    ) -> Response:
+    ) -> Reply:
         assert self.node
         response = self.node.send(request, body, headers)
         assert response.status == status, f"{request}: {response}"

@@ -7,8 +7,9 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import astuple, dataclass
 
 from replies import PYTHON, languages
-from servers import DIES_WITH_PARENT, LOOPBACK, Testbed, cpu_seconds, free_port
+from servers import Testbed, cpu_seconds, free_port
 from settings import HERE, LabelledRow, Row, Settings, medians, show
+from testkit.processes import DIES_WITH_PARENT, LOOPBACK
 
 NODE = ["node", HERE / "backend.mjs"]
 WRITERS = {
@@ -87,10 +88,7 @@ async def start_redis(testbed: Testbed) -> tuple[str, int]:
     port = free_port()
     command = ["redis-server", "--bind", LOOPBACK, "--port", str(port), "--dir", str(testbed.path)]
     server = testbed.spawn("redis", [*command, "--appendonly", "yes", "--appendfsync", "always", "--save", ""], port)
-    while "Ready to accept connections" not in server.log.read_text():
-        if server.process.poll() is not None:
-            raise RuntimeError(f"redis-server did not become ready: see {server.log}")
-        await asyncio.sleep(0.02)
+    server.wait_for("readiness", lambda: "Ready to accept connections" in server.log.read_text())
     return f"redis://{LOOPBACK}:{port}", server.process.pid
 
 

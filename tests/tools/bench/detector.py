@@ -11,8 +11,9 @@ from statistics import median
 import load
 from cluster import Cluster, private_cluster
 from network import NODES
-from servers import DIES_WITH_PARENT, Testbed
+from servers import Testbed
 from settings import Row, Settings
+from testkit.processes import DIES_WITH_PARENT
 from workload import workload
 
 

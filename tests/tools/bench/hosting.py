@@ -17,7 +17,8 @@ from bucket import Bucket
 from clients import FAILURES
 from cluster import until
 from network import Network, address
-from servers import LOOPBACK, Server, free_port
+from servers import Server, free_port
+from testkit.processes import LOOPBACK
 
 PORT = 8080
 PROBE_SECONDS = 1
@@ -124,9 +125,15 @@ class Service:
         # The seconds from each SIGTERM to the exit, and the exit code.
         self.stops: list[tuple[float, int]] = []
         self.events: list[str] = []
+        self.last_outcome = ""
 
     def note(self, event: str) -> None:
         self.events.append(f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%fZ} -- {event}")
+
+    def note_outcome(self, outcome: str) -> None:
+        if outcome != self.last_outcome:
+            self.last_outcome = outcome
+            self.note(f"the producer got {outcome}")
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:

@@ -7,8 +7,9 @@ import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-from servers import DIES_WITH_PARENT, Server, Testbed
+from servers import Server, Testbed
 from settings import MIB, LabelledRow, Settings
+from testkit.processes import DIES_WITH_PARENT
 
 LINES = 10_000_000
 LIMIT_MIB = 64

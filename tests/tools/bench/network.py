@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from contextlib import ExitStack, suppress
 
 import load
-from servers import LOOPBACK
+from testkit.processes import LOOPBACK
 
 # The hub routes between the nodes, and runs the clients and the stores.
 HUB, NODES = 0, (1, 2, 3)

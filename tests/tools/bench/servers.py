@@ -14,11 +14,10 @@ from pathlib import Path
 
 import aiohttp
 from settings import HERE, RESULTS, TARGET
+from testkit.processes import LOOPBACK, Child, serve_command
 
 # Below the ephemeral range, so a restarted node finds its ports free.
 PORTS = itertools.count(21000)
-LOOPBACK = "127.0.0.1"
-DIES_WITH_PARENT = "setpriv", "--pdeathsig=KILL"
 
 
 def free_port() -> int:
@@ -34,31 +33,20 @@ def cpu_seconds(pid: int) -> float:
     return time.clock_gettime(~pid << 3 | 2)
 
 
-class Server:
+class Server(Child):
     """A child process that serves HTTP at `url` and its status at `admin`."""
 
     def __init__(
         self, command: list[str], env: dict[str, str], log: Path, host: str, port: int, admin: int
     ) -> None:
-        self.command, self.log = command, log
         # Real cloud credentials and node settings must not reach a benchmark.
         ignored = ("AWS_", "MINIO_", "HEADWATER_")
-        self.env = {k: v for k, v in os.environ.items() if not k.startswith(ignored)}
-        self.env |= {"NO_PROXY": f"{LOOPBACK},10.0.0.0/8"} | env
+        inherited = {k: v for k, v in os.environ.items() if not k.startswith(ignored)}
+        super().__init__(command, inherited | {"NO_PROXY": f"{LOOPBACK},10.0.0.0/8"} | env, log)
+
         has_tls = any(argument.startswith("--tls-cert") for argument in command)
         base = f"{'https' if has_tls else 'http'}://{host}"
         self.url, self.admin = f"{base}:{port}", f"{base}:{admin}"
-        self.start()
-
-    def start(self) -> None:
-        with self.log.open("ab") as log:
-            self.process = subprocess.Popen(
-                [*DIES_WITH_PARENT, *self.command], env=self.env, stdout=log, stderr=log
-            )
-
-    def kill(self) -> None:
-        self.process.kill()
-        self.process.wait()
 
     async def stop(self) -> None:
         """Shuts down gracefully."""
@@ -95,7 +83,7 @@ class Server:
 
 
 class Testbed(ExitStack):
-    """A temporary directory and the servers that use it. Logs are kept."""
+    """A temporary directory and the servers that use it. Logs are kept, and printed on an exception."""
 
     def __init__(self, store_host: str = LOOPBACK, logs: Path = RESULTS) -> None:
         super().__init__()
@@ -113,9 +101,7 @@ class Testbed(ExitStack):
     ) -> Server:
         log = self.logs / f"{name}.log"
         log.unlink(missing_ok=True)
-        server = Server(command, self.env, log, host, port, admin or port)
-        self.callback(server.kill)
-        return server
+        return self.enter_context(Server(command, self.env, log, host, port, admin or port))
 
     def delay_flushes(self, milliseconds: int) -> None:
         """Slows the disk of the servers that are started from now on."""
@@ -135,45 +121,27 @@ class Testbed(ExitStack):
 
     def serve(self, binary: Path, number: int) -> list[str]:
         """A node's command, without its addresses."""
-        return [
-            str(binary),
-            "serve",
-            f"--node-id={number}",
-            f"--data={self.path / str(number)}",
-            f"--store={self.store}",
-            f"--cluster-secret-file={self.path / 'secret'}",
-        ]
+        return serve_command(binary, number, self.path / str(number), self.store, self.path / "secret")
+
+    def node(self, binary: Path, number: int, *flags: str) -> Server:
+        """Starts a node on loopback, without waiting for it."""
+        ports = {listener: free_port() for listener in ("listen", "admin", "peer")}
+        addresses = [f"--{listener}={LOOPBACK}:{port}" for listener, port in ports.items()]
+        command = [*self.serve(binary, number), *addresses, *flags]
+        return self.spawn(f"node{number}", command, ports["listen"], ports["admin"])
 
     def join(self, binary: Path, number: int, member: Server, *flags: str) -> Server:
         """Adds a node to the cluster of `member`, without waiting for it."""
-        port, admin = free_port(), free_port()
         peer = next(flag for flag in member.command if flag.startswith("--peer="))
-        command = [
-            *self.serve(binary, number),
-            f"--listen=127.0.0.1:{port}",
-            f"--admin=127.0.0.1:{admin}",
-            f"--peer=127.0.0.1:{free_port()}",
-            peer.replace("--peer=", "--join="),
-            *flags,
-        ]
-        return self.spawn(f"node{number}", command, port, admin)
+        return self.node(binary, number, peer.replace("--peer=", "--join="), *flags)
 
     async def cluster(
         self, binary: Path, size: int, *flags: str, joining: Sequence[str] = ()
     ) -> list[Server]:
         """Starts nodes. All but the first also get the flags in `joining`."""
-        peers = [f"127.0.0.1:{free_port()}" for _ in range(size)]
-        nodes = []
-        for number, peer in enumerate(peers, 1):
-            port, admin = free_port(), free_port()
-            command = [
-                *self.serve(binary, number),
-                f"--listen=127.0.0.1:{port}",
-                f"--admin=127.0.0.1:{admin}",
-                f"--peer={peer}",
-                *([f"--join={peers[0]}", *joining] if number > 1 else []),
-                *flags,
-            ]
-            nodes.append(self.spawn(f"node{number}", command, port, admin))
+        nodes = [self.node(binary, 1, *flags)]
+        await nodes[0].ready()
+        for number in range(2, size + 1):
+            nodes.append(self.join(binary, number, nodes[0], *joining, *flags))
             await nodes[-1].ready()
         return nodes

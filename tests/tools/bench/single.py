@@ -6,7 +6,8 @@ import shutil
 import time
 import traceback
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import ExitStack
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass
 from statistics import median
 
@@ -14,14 +15,17 @@ import aiohttp
 from bucket import Bucket
 from hosting import Service
 from network import HUB, Network, links
-from producer import Producer
 from s3 import monthly_cost
-from servers import LOOPBACK
 from settings import RESULTS, LabelledRow, Row, Settings
+from testkit.client import Client
+from testkit.processes import LOOPBACK, print_logs
+from testkit.producer import Writers
+from testkit.waiting import Failure
 
 LOGS = RESULTS / "single"
 # Keeps the cases from starting their containers at the same moment.
 STAGGER_SECONDS = 5
+INTERVAL_SECONDS = 0.1
 # Without a takeover, an append takes a fraction of this.
 NO_PAUSE_SECONDS = 1
 STOP_LIMIT_SECONDS = 5
@@ -33,56 +37,78 @@ def duration(settings: Settings) -> int:
     return settings.seconds or (30 if settings.quick else 300)
 
 
-async def deploy(service: Service, producer: Producer, count: int) -> Row:
+def producer_of(service: Service) -> Writers:
+    client = Client(
+        lambda: [service.url],
+        service.token,
+        retried=range(500, 600),
+        timeout=10,
+        retry_delay=INTERVAL_SECONDS,
+        patience=120,
+        observe=service.note_outcome,
+    )
+    return Writers(client, ["/events"], INTERVAL_SECONDS)
+
+
+@asynccontextmanager
+async def writing(producer: Writers) -> AsyncIterator[None]:
+    """Writes during the block, and finishes the last append."""
+    with producer:
+        await asyncio.to_thread(producer.advance)
+        yield
+        await asyncio.to_thread(producer.finish)
+
+
+async def deploy(service: Service, producer: Writers, count: int) -> Row:
     pauses = []
-    async with producer.running():
+    async with writing(producer):
         for _ in range(count):
             start = time.monotonic()
             await service.deploy()
-            await producer.served()
+            await asyncio.to_thread(producer.advance)
             pauses.append(producer.pause(start))
     return {"deployments": count, "pause_s": max(pauses), "median_pause_s": median(pauses)}
 
 
-async def one_deployment(service: Service, producer: Producer, _: Settings) -> Row:
+async def one_deployment(service: Service, producer: Writers, _: Settings) -> Row:
     return await deploy(service, producer, 1)
 
 
-async def all_deployments(service: Service, producer: Producer, _: Settings) -> Row:
+async def all_deployments(service: Service, producer: Writers, _: Settings) -> Row:
     return await deploy(service, producer, len(service.hosts) - 1)
 
 
-async def dropped_packets(service: Service, producer: Producer, _: Settings) -> Row:
+async def dropped_packets(service: Service, producer: Writers, _: Settings) -> Row:
     await service.network.drop(links(*service.hosts))
     return await deploy(service, producer, 1)
 
 
-async def successor_dies(service: Service, producer: Producer, _: Settings) -> Row:
-    async with producer.running():
+async def successor_dies(service: Service, producer: Writers, _: Settings) -> Row:
+    async with writing(producer):
         successor = await service.start()
-        await producer.served()
+        await asyncio.to_thread(producer.advance)
         await asyncio.sleep(2)
         start = time.monotonic()
         successor.kill()
         await service.network.drop(links(successor.host, HUB, service.hosts[0]))
-        await producer.served()
+        await asyncio.to_thread(producer.advance)
         return {"pause_s": producer.pause(start)}
 
 
-async def add_standby(service: Service, producer: Producer) -> None:
+async def add_standby(service: Service, producer: Writers) -> None:
     """Makes the first container a standby, and waits until the probes have noticed."""
     await service.start()
     await asyncio.sleep(2)
-    await producer.served()
+    await asyncio.to_thread(producer.advance)
 
 
-async def two_instances(service: Service, producer: Producer, settings: Settings) -> Row:
-    async with producer.running():
+async def two_instances(service: Service, producer: Writers, settings: Settings) -> Row:
+    async with writing(producer):
         await add_standby(service, producer)
         start = time.monotonic()
         service.readiness_changes = 0
         await asyncio.sleep(duration(settings))
-        await producer.served()
+        await asyncio.to_thread(producer.advance)
         return {
             "seconds": duration(settings),
             "pause_s": producer.pause(start),
@@ -90,8 +116,8 @@ async def two_instances(service: Service, producer: Producer, settings: Settings
         }
 
 
-async def idle(service: Service, producer: Producer, settings: Settings) -> Row:
-    async with producer.running():
+async def idle(service: Service, producer: Writers, settings: Settings) -> Row:
+    async with writing(producer):
         if len(service.hosts) > 1:
             await add_standby(service, producer)
     # The node still commits the appends, and cleans up after its start.
@@ -112,7 +138,7 @@ async def idle(service: Service, producer: Producer, settings: Settings) -> Row:
 
 @dataclass(frozen=True)
 class Case:
-    measure: Callable[[Service, Producer, Settings], Awaitable[Row]]
+    measure: Callable[[Service, Writers, Settings], Awaitable[Row]]
     # The highest acceptable value of each column.
     limits: Row
     # Without a cluster secret, the peer port stays on loopback.
@@ -143,17 +169,16 @@ def judge(row: Row, limits: Row) -> str:
 async def run_case(name: str, service: Service, settings: Settings, delay: float) -> LabelledRow:
     await asyncio.sleep(delay)
     case = CASES[name]
-    headers = {"authorization": f"Bearer {service.token}"}
-    async with service.running(), aiohttp.ClientSession(headers=headers, raise_for_status=True) as http:
-        producer = Producer(http, f"{service.url}/events", service.note)
+    producer = producer_of(service)
+    async with service.running():
         await service.start()
         row = await case.measure(service, producer, settings)
-        await producer.verify()
+        verified = await asyncio.to_thread(producer.verify)
     warnings = [line for line in service.log_lines() if re.search(r"\b(WARN|ERROR)\b", line)]
     for line in warnings:
         print(f"{name}: {line}")
     row |= {
-        "verified_appends": len(producer.acknowledged),
+        "verified_appends": verified,
         "restarts": service.restarts,
         "warnings": len(warnings),
         "failed_stops": sum(code != 0 for _, code in service.stops),
@@ -183,6 +208,8 @@ async def cases(settings: Settings) -> AsyncIterator[LabelledRow]:
     """Runs the cases at the same time, because they mostly wait."""
     names = [name for name in CASES if not settings.cases or name in settings.cases]
     rows: dict[str, LabelledRow] = {}
+    # Each case needs a thread to wait for its producer.
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(len(names)))
     with ExitStack() as stack:
         network = Network(stack, nodes=0)
         services = {name: await prepare(name, settings, network, stack) for name in names}
@@ -194,7 +221,7 @@ async def cases(settings: Settings) -> AsyncIterator[LabelledRow]:
             try:
                 row = await run
             # A failure must not cost the results of the other cases.
-            except (RuntimeError, ExceptionGroup, aiohttp.ClientError):
+            except (RuntimeError, Failure, aiohttp.ClientError):
                 traceback.print_exc()
                 continue
             rows[str(row["case"])] = row
@@ -204,4 +231,5 @@ async def cases(settings: Settings) -> AsyncIterator[LabelledRow]:
         limits = judge(added, {"dollars": STANDBY_LIMIT_DOLLARS})
         yield {"case": "standby-alone", "limits": limits, **added}
     if failed := [name for name in names if name not in rows]:
+        print_logs(*(LOGS / name / "timeline.log" for name in failed))
         raise RuntimeError(f"{', '.join(failed)} failed: see timeline.log below {LOGS}")

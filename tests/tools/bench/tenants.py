@@ -11,8 +11,9 @@ from statistics import median
 
 import load
 from compare import CONNECTIONS, Variant, compare
-from servers import DIES_WITH_PARENT, Server, Testbed
+from servers import Server, Testbed
 from settings import MIB, Row, Settings
+from testkit.processes import DIES_WITH_PARENT
 
 TENANTS = 10_000
 # The second shows the noise.

@@ -15,8 +15,10 @@ from typing import Any
 import compose_checks
 import helm_checks
 import image_checks
-from checks import Failure, Part, Trial, attempt
+from checks import Part, Trial, attempt
 from engine import built_image, copy_binary
+from testkit.processes import print_logs
+from testkit.waiting import Failure
 
 PARTS: list[Part[Any]] = [image_checks.PART, compose_checks.PART, helm_checks.PART]
 CHECKS = {name: part for part in PARTS for name in part.checks}
@@ -91,6 +93,7 @@ def passes(name: str, options: argparse.Namespace, image: str) -> bool:
         with part.fixture(Trial(options, unique, directory, image)) as fixture:
             part.checks[name](fixture)
     except Failure:
+        print_logs(*directory.glob("*.log"))
         traceback.print_exc()
         print(f"{name} FAILED. Its logs are in {directory}", flush=True)
         return False

@@ -1,25 +1,20 @@
-"""What all parts of the stage share: their registry, commands and waiting."""
+"""What all parts of the stage share: their registry and commands."""
 
 import argparse
 import os
 import shlex
 import subprocess
-import time
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Generic, TypeVar
 
+from testkit.waiting import PATIENCE, Failure
+
 ROOT = Path(__file__).resolve().parents[3]
-# Seconds. No check measures speed.
-PATIENCE = 300
 
 T = TypeVar("T")
-
-
-class Failure(Exception):
-    """A check, or a command that it needs, has failed."""
 
 
 @dataclass(frozen=True)
@@ -48,11 +43,6 @@ class Part(Generic[T]):
     def check(self, function: Callable[[T], None]) -> Callable[[T], None]:
         self.checks[f"{self.name}.{function.__name__}"] = function
         return function
-
-
-def expect(condition: object, message: str) -> None:
-    if not condition:
-        raise Failure(message)
 
 
 def attempt(
@@ -85,19 +75,3 @@ def run(
     if result.returncode != 0:
         raise Failure(f"{shlex.join(result.args)} exited with {result.returncode}:\n{result.stdout}{result.stderr}")
     return result.stdout
-
-
-def eventually(what: str, condition: Callable[[], T | None], timeout: float = PATIENCE) -> T:
-    """Returns the first true result of `condition`, which may raise `Failure` until then."""
-    deadline = time.monotonic() + timeout
-    while True:
-        cause = ""
-        try:
-            if result := condition():
-                return result
-        except Failure as error:
-            cause = f": {error}"
-
-        if time.monotonic() > deadline:
-            raise Failure(f"timed out waiting for {what}{cause}")
-        time.sleep(0.5)

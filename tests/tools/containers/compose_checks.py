@@ -5,9 +5,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import manual
-from checks import ROOT, Part, Trial, eventually, expect
+from checks import ROOT, Part, Trial
 from engine import COMPOSE_FILE, IMAGE, inspect
-from producer import Client, Producer, producing
+from testkit.client import Client
+from testkit.producer import Writers, producing
+from testkit.waiting import eventually, expect
 
 PAGE = "deploying.md"
 NODES = ("node1", "node2", "node3")
@@ -17,7 +19,7 @@ URLS = [f"https://127.0.0.1:{port}" for port in (4437, 4438, 4439)]
 class Project:
     """Runs in a copy of the files, so that the credentials of the checkout stay as they are."""
 
-    producer: Producer
+    producer: Writers
 
     def __init__(self, trial: Trial) -> None:
         self.trial = trial

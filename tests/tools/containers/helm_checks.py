@@ -6,10 +6,12 @@ import shutil
 from collections.abc import Callable
 
 import manual
-from checks import PATIENCE, ROOT, Failure, Part, attempt, eventually, expect, run
+from checks import ROOT, Part, attempt, run
 from engine import built_image, store_image
 from kube import NODES, PAGE, Namespace, own_namespace
-from producer import Client, producing
+from testkit.client import Client
+from testkit.producer import producing
+from testkit.waiting import PATIENCE, Failure, eventually, expect
 
 # Five pods fit a small machine.
 SMALL = "resources.requests.cpu=100m,resources.requests.memory=256Mi,persistence.size=1Gi"

@@ -2,11 +2,12 @@
 
 import secrets
 
-from checks import ROOT, Part, attempt, eventually, expect, run
+from checks import ROOT, Part, attempt, run
 from engine import docker, inspect, logs
-from producer import producing
 from service import WORKING_DIRECTORY, Service, probes, service_on_a_bucket
 from slow_readers import SOCKET_BUFFER, read_slowly
+from testkit.producer import producing
+from testkit.waiting import eventually, expect
 
 PART = Part("image", service_on_a_bucket)
 RESTORED = "auto-restore: fencing the old cluster"

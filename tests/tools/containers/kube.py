@@ -12,8 +12,9 @@ from pathlib import Path
 from typing import Any
 
 import manual
-from checks import PATIENCE, ROOT, Trial, attempt, eventually, run
+from checks import ROOT, Trial, attempt, run
 from engine import store_image
+from testkit.waiting import PATIENCE, eventually
 
 PAGE = "kubernetes.md"
 NODES = "app.kubernetes.io/name=headwater"

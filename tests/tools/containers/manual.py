@@ -5,7 +5,8 @@ import textwrap
 from collections.abc import Mapping
 from pathlib import Path
 
-from checks import PATIENCE, ROOT, expect, run
+from checks import ROOT, run
+from testkit.waiting import PATIENCE, expect
 
 
 def block(page: str, text: str) -> str:

@@ -6,9 +6,10 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 import manual
-from checks import Trial, attempt, eventually
+from checks import Trial, attempt
 from engine import IMAGE, docker, inspect, logs, store_image
-from producer import Client
+from testkit.client import Client
+from testkit.waiting import eventually
 
 GUIDE = "guide/one-container.md"
 WORKING_DIRECTORY = "/var/lib/headwater"

@@ -6,14 +6,15 @@ import threading
 from contextlib import closing
 from urllib.parse import urlsplit
 
-import caller
 from background import background
 from behaviours import Tally
-from checks import PATIENCE, Failure, eventually
+from caller import Caller
 from engine import inspect
 from follower import Follower
 from http1 import Http1Pool
 from payloads import TEXT, letters
+from testkit.producer import Producer
+from testkit.waiting import PATIENCE, Failure, eventually
 from wire import Dialer
 
 READERS = 1_500
@@ -35,7 +36,7 @@ def direct_address(container: str) -> str:
     return str(network["IPAddress"])
 
 
-async def fall_behind_and_catch_up(stream: caller.Producer, address: str) -> None:
+async def fall_behind_and_catch_up(stream: Producer, address: str) -> None:
     text = letters(APPENDS * APPEND_SIZE)
     tally = Tally()
     quick, *slow = [Follower(it, stream, stream.tail, text, is_slow=it > 0) for it in range(1 + READERS)]
@@ -65,7 +66,7 @@ async def fall_behind_and_catch_up(stream: caller.Producer, address: str) -> Non
 def read_slowly(container: str, url: str) -> None:
     """Checks that a quick reader gets everything, and that slow ones miss nothing."""
     try:
-        with closing(caller.Caller(urlsplit(url).port or 80, threading.Event(), PATIENCE)) as writer:
-            asyncio.run(fall_behind_and_catch_up(caller.Producer(writer, "/busy", TEXT), direct_address(container)))
-    except (caller.Failure, ExceptionGroup) as error:
+        with closing(Caller(urlsplit(url).port or 80, threading.Event(), PATIENCE)) as writer:
+            asyncio.run(fall_behind_and_catch_up(Producer(writer, "/busy", TEXT), direct_address(container)))
+    except ExceptionGroup as error:
         raise Failure("the slow readers failed") from error
