@@ -34,7 +34,9 @@ await check("a slow consumer pauses its socket", async (name) => {
   const { streams, requests } = await serve(async (response) => {
     response.writeHead(200, EVENTS)
     while (sent++ < count) {
-      if (!response.write(event([sent, "é".repeat(50_000)], sent, sent === count))) await once(response, "drain")
+      // Node 26.10 can omit `drain` after a string with more bytes than characters.
+      const bytes = Buffer.from(event([sent, "é".repeat(50_000)], sent, sent === count))
+      if (!response.write(bytes)) await once(response, "drain")
     }
     response.end()
   })
@@ -86,6 +88,15 @@ await check("fetch takes over if the pool fails, and onRetry is told", async (na
   await holds(streams.read(name), [1])
   assert.deepEqual(requests.map(usesFetch), [false, true])
   assert.match(String(retries), /compressed/)
+})
+
+await check("an encoding that compresses nothing has no effect", async (name) => {
+  for (const encoding of ["identity", "Identity, identity", "none", ""]) {
+    const head = { ...EVENTS, "content-encoding": encoding }
+    const { streams, requests } = await serve((response) => response.writeHead(200, head).end(event(1, 1, true)))
+    await holds(streams.read(name), [1])
+    assert.deepEqual(requests.map(usesFetch), [false])
+  }
 })
 
 await check("leaving the loop closes the connection", async (name) => {

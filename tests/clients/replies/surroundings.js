@@ -1,20 +1,21 @@
-// The client in React Native, on a slow event loop and with OpenTelemetry. Each changes a whole process.
+// The client in React Native, on a slow event loop, in a script, with a mock and with OpenTelemetry. Each needs a
+// process of its own.
 import assert from "node:assert/strict"
 import { once } from "node:events"
-import { check, pass } from "./common.js"
+import { check, Headwater, pass } from "./common.js"
 import { tracing } from "./manual.js"
 import { start, startContainer, TOKEN } from "./servers.js"
 
 const { url } = await startContainer()
 
 /** `setup` runs before the client is loaded. */
-async function runAlone(setup, code) {
+async function runAlone(setup, code, ending = "process.exit()") {
   const program = `import assert from "node:assert/strict"
     ${setup}
     const { gate, Headwater, holds, range, silentAfter } = await import("${import.meta.resolve("./common.js")}")
     const options = ${JSON.stringify({ url, token: TOKEN })}
     ${code}
-    process.exit()`
+    ${ending}`
   assert.deepEqual(await once(start(process.execPath, ["--input-type=module", "--eval", program]), "exit"), [0, null])
 }
 
@@ -77,6 +78,39 @@ await check("a slow event loop causes no timeout", () =>
     }
     block()
     await new Headwater({ url, timeout: 0.05, retryFor: 0 }).append("/a", 1)`,
+  ),
+)
+
+await check("a script exits although it has dropped its readers", async (name) => {
+  await new Headwater({ url, token: TOKEN }).write(name, () => [1, 2])
+  const code = `for (const own of [undefined, fetch]) {
+      const reader = new Headwater({ ...options, fetch: own, timeout: 3600 }).read("${name}")
+      assert.equal((await reader[Symbol.asyncIterator]().next()).value, 1)
+    }`
+  await runAlone("", code, "")
+})
+
+await check("a script stays for the timeout of a wait that holds no socket", (name) =>
+  runAlone(
+    "",
+    `const streams = new Headwater({ ...options, fetch: gate, timeout: 0.05, retryFor: 0 })
+    await assert.rejects(streams.append("${name}", 1), { code: "unreachable" })`,
+  ),
+)
+
+await check("a replacement of the global fetch gets batches, or each append", () =>
+  runAlone(
+    `await fetch("${url}/__ds/ready")`,
+    `const paths = []
+    globalThis.fetch = async (url) => {
+      paths.push(new URL(url).pathname)
+      return new Response(null, { status: url.endsWith("/appends") ? 404 : 204 })
+    }
+    for (const batchDelay of [null, undefined]) {
+      const streams = new Headwater({ ...options, batchDelay })
+      await Promise.all([streams.append("/a", 1), streams.append("/b", 1)])
+    }
+    assert.deepEqual(paths, ["/a", "/b", "/__ds/appends", "/a", "/b"])`,
   ),
 )
 

@@ -9,6 +9,8 @@ const DISPATCHER = Symbol.for("undici.globalDispatcher.1")
 /** With this many unread characters, the socket pauses. */
 const MOST_UNREAD = 64 * 1024
 const MOST_REDIRECTS = 20
+/** What `fetch` decodes. It ignores other encodings, such as `identity` and `none`. */
+const COMPRESSION = /\b(gzip|deflate|br|zstd)\b/i
 
 interface Handler {
   onConnect(abort: () => void): void
@@ -39,7 +41,8 @@ export function nodeTransport(): Transport | undefined {
       const exchange = new Exchange(signal)
       dispatcher.dispatch({ origin: url.origin, path: url.pathname + url.search, method, headers, body }, exchange)
       const response = await exchange.response()
-      if (response.headers.has("content-encoding")) throw new Error("the response is compressed without being asked")
+      const encoding = response.headers.get("content-encoding") ?? ""
+      if (COMPRESSION.test(encoding)) throw new Error("the response is compressed without being asked")
       const isRedirect = method === "GET" && [301, 302, 303, 307, 308].includes(response.status)
       const location = isRedirect && response.headers.get("location")
       if (!location) return response

@@ -38,7 +38,7 @@ class CachedCredential {
       this.#value = await this.#source()
     } else if (this.#stale) {
       const deadline = new AbortController()
-      const cancel = startTimeout(RENEWAL_TIMEOUT, () => deadline.abort())
+      const { cancel } = startTimeout(RENEWAL_TIMEOUT, () => deadline.abort())
       try {
         this.#value = await abortable(Promise.resolve(this.#source()), deadline.signal)
       } catch {

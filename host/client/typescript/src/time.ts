@@ -21,21 +21,33 @@ export function startTimer(seconds: number, callback: () => void): number {
   return setTimeout(callback, Math.min(seconds * 1000, LONGEST_TIMER))
 }
 
+interface Timeout {
+  cancel: () => void
+  /** In Node and Bun, sets whether the timer keeps the process running, as it does at first. */
+  holdProcess: (holds: boolean) => void
+}
+
 /**
  * Calls back when the time is up and the event loop has then had a few turns, so that a slow loop cannot cause a
- * timeout by itself. Returns a function that cancels this.
+ * timeout by itself.
  */
-export function startTimeout(seconds: number, callback: () => void): () => void {
+export function startTimeout(seconds: number, callback: () => void): Timeout {
   let isCancelled = false
   function countDown(turns: number) {
     if (isCancelled) return
     if (turns === 0) callback()
     else afterTurn(() => countDown(turns - 1))
   }
-  const timer = startTimer(seconds, () => countDown(SPARE_TURNS))
-  return () => {
-    isCancelled = true
-    clearTimeout(timer)
+  const timer: number & { ref?: () => void; unref?: () => void } = startTimer(seconds, () => countDown(SPARE_TURNS))
+  return {
+    cancel() {
+      isCancelled = true
+      clearTimeout(timer)
+    },
+    holdProcess(holds) {
+      if (holds) timer.ref?.()
+      else timer.unref?.()
+    },
   }
 }
 
@@ -43,7 +55,7 @@ export function startTimeout(seconds: number, callback: () => void): () => void 
 export class Silence {
   readonly #onTimeout: () => void
   #deadline: number | undefined
-  #cancel: (() => void) | undefined
+  #timeout: Timeout | undefined
 
   constructor(onTimeout: () => void) {
     this.#onTimeout = onTimeout
@@ -52,22 +64,25 @@ export class Silence {
   /** No wait may have a shorter limit than the one before. */
   begin(seconds: number): void {
     this.#deadline = now() + seconds
-    this.#cancel ??= startTimeout(seconds, this.#check)
+    this.#timeout ??= startTimeout(seconds, this.#check)
+    this.#timeout.holdProcess(true)
   }
 
+  /** `close` may never follow, because a program can drop a reader's iterator without ending it. */
   end(): void {
     this.#deadline = undefined
+    this.#timeout?.holdProcess(false)
   }
 
   close(): void {
-    this.#cancel?.()
+    this.#timeout?.cancel()
   }
 
   readonly #check = (): void => {
-    this.#cancel = undefined
+    this.#timeout = undefined
     if (this.#deadline === undefined) return
     const left = this.#deadline - now()
-    if (left > 0) this.#cancel = startTimeout(left, this.#check)
+    if (left > 0) this.#timeout = startTimeout(left, this.#check)
     else this.#onTimeout()
   }
 }
