@@ -45,7 +45,7 @@ fn batches_on_a_node() -> Result<()> {
 }
 
 #[test]
-fn the_connections_that_bypass_httpx() -> Result<()> {
+fn connections_to_scripted_servers() -> Result<()> {
     pytest("test_direct.py")
 }
 
@@ -66,7 +66,7 @@ fn cancelled_writes() -> Result<()> {
 }
 
 #[test]
-fn works_beside_gevent_celery_opentelemetry_and_log_handlers() -> Result<()> {
+fn works_beside_gevent_celery_opentelemetry_mocks_and_log_handlers() -> Result<()> {
     pytest("test_frameworks.py")
 }
 

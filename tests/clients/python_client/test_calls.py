@@ -2,7 +2,9 @@
 
 import asyncio
 import pickle
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 
 import httpx
@@ -27,6 +29,25 @@ async def test_appends_are_exact_and_reuse_producers(watched: AsyncHeadwater, ne
     await watched.stop(name)
     with fails_with("closed"):
         await watched.append(name, 3)
+
+
+async def test_a_full_executor_does_not_delay_a_connected_client(
+    url: str, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A new connection would wait for the lookup of the host name."""
+    monkeypatch.setattr("httpcore.AsyncHTTP11Connection.has_expired", lambda _: False)
+    loop = asyncio.get_running_loop()
+    loop.set_default_executor(ThreadPoolExecutor(1))
+    finished = threading.Event()
+    async with AsyncHeadwater(url.replace("127.0.0.1", "localhost"), token=TOKEN, retry_for=0) as streams:
+        await streams.create(name)
+        loop.run_in_executor(None, finished.wait)
+        try:
+            await streams.append(name, 1)
+            await streams.stop(name)
+            assert await stored(streams, name) == ([1], "stopped")
+        finally:
+            finished.set()
 
 
 async def test_history_pages_backwards_and_joins_a_read(streams: AsyncHeadwater, name: str) -> None:

@@ -1,4 +1,4 @@
-"""The connections that bypass httpx, against a server that sends scripted bytes."""
+"""The connections of batches and of httpx, against a server that sends scripted bytes."""
 
 import asyncio
 import json
@@ -16,7 +16,7 @@ import httpx
 import pytest
 from headwater_client import AsyncHeadwater, HeadwaterError
 
-from faults import MOVES_THE_CLOCK, NEVER, PATIENCE, fails_with, until
+from faults import MOVES_THE_CLOCK, NEVER, PATIENCE, fails_with
 
 pytestmark = pytest.mark.anyio
 
@@ -32,7 +32,6 @@ class Server:
         self.response = response
         self.closes = closes
         self.singles = 0
-        self.direct_singles = 0
         self.batches: list[bytes] = []
         self.batch_connections: set[asyncio.StreamWriter] = set()
 
@@ -52,7 +51,6 @@ class Server:
                     writer.write(self.response)
                 else:
                     self.singles += 1
-                    self.direct_singles += b"User-Agent: headwater-client" in head
                     writer.write(b"HTTP/1.1 204 No Content\r\n\r\n")
 
 
@@ -108,12 +106,19 @@ async def test_proxy_variables_apply(monkeypatch: pytest.MonkeyPatch, variable: 
     assert (len(node.batches), len(proxy.batches)) == ((2, 0) if is_exempt else (0, 2))
 
 
-async def test_the_certificate_is_verified(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+@pytest.fixture
+def tls(tmp_path: Path) -> ssl.SSLContext:
+    """A server's context, whose certificate is the file `cert`."""
     command = "openssl req -x509 -newkey ed25519 -nodes -keyout key -out cert -subj /CN=test -addext"
-    arguments = [*command.split(), "subjectAltName=IP:127.0.0.1"]
-    await asyncio.to_thread(subprocess.run, arguments, cwd=tmp_path, check=True)
-    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    tls.load_cert_chain(tmp_path / "cert", tmp_path / "key")
+    subprocess.run([*command.split(), "subjectAltName=IP:127.0.0.1"], cwd=tmp_path, check=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "cert", tmp_path / "key")
+    return context
+
+
+async def test_the_certificate_is_verified(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, tls: ssl.SSLContext
+) -> None:
     server = Server(WHOLE)
     async with server.listening(tls) as url:
         with fails_with("unreachable"):
@@ -124,13 +129,25 @@ async def test_the_certificate_is_verified(monkeypatch: pytest.MonkeyPatch, tmp_
     assert (len(server.batches), len(server.batch_connections), server.singles) == (2, 1, 0)
 
 
-async def test_a_lone_append_bypasses_httpx_unless_batches_are_off() -> None:
-    server = Server(WHOLE)
-    async with server.listening() as url:
-        for delay in (0, None):
-            async with AsyncHeadwater(url, timeout=NEVER, batch_delay=delay) as streams:
-                await streams.append("/a", 1)
-    assert (server.singles, server.direct_singles) == (2, 1)
+async def test_an_append_is_retried_after_a_damaged_tls_record(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, tls: ssl.SSLContext
+) -> None:
+    retried: list[HeadwaterError] = []
+
+    class Damaging(Server):
+        async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            if retried:
+                return await super().serve(reader, writer)
+            with closing(writer), suppress(OSError):
+                await reader.readuntil(b"[1]")
+                os.write(writer.get_extra_info("socket").fileno(), b"not a record")
+                await reader.read()
+
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "cert"))
+    server = Damaging(WHOLE)
+    async with server.listening(tls) as url, AsyncHeadwater(url, timeout=NEVER, on_retry=retried.append) as streams:
+        await streams.append("/a", 1)
+    assert ([error.code for error in retried], server.singles) == (["unreachable"], 1)
 
 
 async def test_httpx_takes_over_after_an_unexpected_error(
@@ -142,10 +159,8 @@ async def test_httpx_takes_over_after_an_unexpected_error(
     monkeypatch.setattr("headwater_client._direct.Direct._connect", refuse)
     server = Server(WHOLE)
     async with server.listening() as url, AsyncHeadwater(url, timeout=NEVER, retry_for=0) as streams:
-        await streams.append("/a", 1)
-        await streams.append("/a", 2)
-        await asyncio.gather(streams.append("/a", 3), streams.append("/b", 3))
-    assert (server.singles, len(server.batches)) == (2, 1)
+        await asyncio.gather(streams.append("/a", 1), streams.append("/b", 1))
+    assert (server.singles, len(server.batches)) == (2, 0)
     [warning] = caplog.messages
     assert warning.endswith("TypeError: unexpected keyword")
 
@@ -163,7 +178,6 @@ async def test_each_address_of_a_host_is_tried(monkeypatch: pytest.MonkeyPatch) 
         return deque(["127.0.0.2", "127.0.0.3", "127.0.0.1"])
 
     monkeypatch.setattr("headwater_client._direct._resolve", resolve)
-    monkeypatch.setattr("headwater_client._connection._CONNECT_TIMEOUT", NEVER)
     server = Server(WHOLE)
     async with server.listening() as url:
         with dead_node("127.0.0.2", httpx.URL(url).port or 0):
@@ -171,17 +185,12 @@ async def test_each_address_of_a_host_is_tried(monkeypatch: pytest.MonkeyPatch) 
     assert (len(server.batches), server.singles) == (2, 0)
 
 
-@pytest.mark.parametrize("delay", [0, None], ids=["direct", "httpx"])
-async def test_a_dead_node_is_left_after_one_connect_timeout(
-    monkeypatch: pytest.MonkeyPatch, delay: float | None
-) -> None:
+async def test_a_dead_node_is_left_after_one_connect_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("headwater_client._connection._CONNECT_TIMEOUT", 0.05)
     retried: list[HeadwaterError] = []
     async with Server(WHOLE).listening() as url:
         with dead_node() as dead:
-            async with AsyncHeadwater(
-                [dead, url], timeout=NEVER, on_retry=retried.append, batch_delay=delay
-            ) as streams:
+            async with AsyncHeadwater([dead, url], timeout=NEVER, on_retry=retried.append) as streams:
                 await streams.append("/a", 1)
     assert [error.code for error in retried] == ["unreachable"]
 
@@ -216,7 +225,8 @@ async def test_a_slow_event_loop_causes_no_timeout(monkeypatch: pytest.MonkeyPat
     assert (len(server.batches), server.singles) == ((0, 3) if delay is None else (1, 1))
 
 
-EVENTS = b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n"
+# Some proxies add this encoding, which must have no effect.
+EVENTS = b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nContent-Encoding: identity\r\n\r\n"
 
 
 def event(message: object, offset: int, is_last: bool = False) -> bytes:
@@ -249,25 +259,3 @@ async def test_a_slow_consumer_pauses_its_socket() -> None:
                         await asyncio.sleep(0)
                     assert sent < count
     assert numbers == list(range(1, count + 1))
-
-
-async def test_a_reader_leaves_a_silent_socket(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headwater_client._connection._KEEP_ALIVE_INTERVAL", 0)
-    heads: list[bytes] = []
-    closed = 0
-
-    async def send_one(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        nonlocal closed
-        with closing(writer), suppress(ConnectionError):
-            heads.append(await reader.readuntil(b"\r\n\r\n"))
-            offset = 2 if b"offset=1" in heads[-1] else 1
-            writer.write(EVENTS + event(offset, offset, offset == 2))
-            await reader.read()
-        closed += 1
-
-    async with await asyncio.start_server(send_one, "127.0.0.1") as server:
-        url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        async with AsyncHeadwater(url, timeout=0.2, retry_for=NEVER) as streams:
-            assert [message async for message in streams.read("/a")] == [1, 2]
-            await until(lambda: closed == len(heads))
-    assert b"User-Agent: headwater-client" in heads[0]

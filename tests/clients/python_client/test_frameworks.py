@@ -1,4 +1,4 @@
-"""The client beside gevent, Django, Celery, OpenTelemetry and log handlers. Each changes a whole process."""
+"""The client beside gevent, Django, Celery, OpenTelemetry, mocks and log handlers. Each changes a whole process."""
 
 import os
 import subprocess
@@ -107,7 +107,7 @@ from opentelemetry.instrumentation.httpx import HTTPXClientInstrumentor
 from opentelemetry.sdk.trace import SpanProcessor, TracerProvider
 from headwater_client import Headwater
 
-url, token, name, delay = sys.argv[1:]
+url, token, name = sys.argv[1:]
 spans = []
 
 class Recorder(SpanProcessor):
@@ -119,18 +119,18 @@ provider.add_span_processor(Recorder())
 HTTPXClientInstrumentor().instrument(tracer_provider=provider)
 
 def tokens():
-    for number in range(300):
+    for number in range(3):
         yield number
         time.sleep(0.01)
 
-with Headwater(url, token=token, batch_delay=eval(delay)) as streams:
+with Headwater(url, token=token) as streams:
     streams.write(name, tokens())
-    assert streams.history(name).messages == list(range(300))
+    assert streams.history(name).messages == list(range(3))
 print(*spans)
 """
 
 LOGGED_FALLBACK = """
-import logging, sys, threading
+import asyncio, logging, sys, threading
 from headwater_client import Headwater, _direct
 
 url, token, name = sys.argv[1:]
@@ -144,10 +144,55 @@ class Handler(logging.Handler):
         logged.set()
 
 logging.basicConfig(handlers=[Handler()])
-_direct.Direct.send = None
-streams.append(name, "message")
+_direct.Direct.post = None
+
+async def batch(client):
+    await asyncio.gather(client.append(name, "message"), client.append(f"{name}/other", 1))
+
+streams.create(f"{name}/other")
+background = streams._background()
+background.run(batch(background.client))
 logged.wait()
 assert sorted(streams.history(name).messages) == ["WARNING", "message"]
+"""
+
+MOCKED = """
+import asyncio, sys, tempfile, httpx, respx, vcr
+from headwater_client import AsyncHeadwater, Headwater, _sender
+
+_sender._SLOW_SECONDS = 3600
+url, token, name = sys.argv[1:]
+streams = Headwater(url, token=token)
+streams.create(name)
+events = 'event: data\\ndata: ["mocked"]\\n\\nevent: control\\ndata: {"streamNextOffset":"1","streamClosed":true}\\n\\n'
+
+with respx.mock:
+    appends = respx.post(url + name).respond(204)
+    respx.get(url + name).respond(text=events, content_type="text/event-stream")
+    streams.append(name, "mocked")
+    assert appends.call_count == 1
+    assert list(streams.read(name)) == ["mocked"]
+
+async def append(message, names, **options):
+    async with AsyncHeadwater(url, token=token, **options) as client:
+        await asyncio.gather(*(client.append(name, message) for name in names))
+
+# As testing.md says.
+results = '{"index":0,"status":204}\\n{"index":1,"status":204}\\n'
+with respx.mock:
+    batches = respx.post(path__regex="/__ds/appends$").respond(text=results, content_type="application/x-ndjson")
+    appends = respx.post().respond(204)
+    asyncio.run(append("mocked", [name, "/other"], batch_delay=None))
+    asyncio.run(append("mocked", [name, "/other"], http=httpx.AsyncClient()))
+    assert (appends.call_count, batches.call_count) == (2, 1)
+
+with tempfile.TemporaryDirectory() as directory:
+    for plays in [0, 1]:
+        with vcr.use_cassette(f"{directory}/cassette.yaml") as cassette:
+            asyncio.run(append("recorded", [name]))
+            assert (len(cassette), cassette.play_count) == (1, plays)
+
+assert streams.history(name).messages == ["recorded"]
 """
 
 
@@ -176,12 +221,14 @@ def test_a_log_handler_may_append_the_clients_own_warning(url: str, name: str) -
     run(LOGGED_FALLBACK, url, name)
 
 
-def test_appends_make_no_spans(url: str, name: str) -> None:
-    spans = run(TRACED, url, name, "0.02").split()
-    assert "PUT" in spans
-    assert len(spans) < 30
+def test_mocks_of_httpx_get_appends_and_reads_although_a_server_listens(url: str, name: str) -> None:
+    run(MOCKED, url, name)
 
 
-def test_a_variable_excludes_the_appends_of_httpx(url: str, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_appends_make_spans(url: str, name: str) -> None:
+    assert "POST" in run(TRACED, url, name).split()
+
+
+def test_a_variable_excludes_the_spans(url: str, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("OTEL_PYTHON_HTTPX_EXCLUDED_URLS", url)
-    assert run(TRACED, url, name, "None").split() == []
+    assert run(TRACED, url, name).split() == []

@@ -32,6 +32,8 @@ def test_the_guide(url: str) -> None:
 
 
 def test_a_stop_reaches_a_model_on_a_thread(url: str, name: str) -> None:
+    """The default executor has one thread, which the lookups of the host name need."""
+    host = url.replace("127.0.0.1", "localhost")
     driver = f"""
 import itertools, time
 from headwater_client import AsyncHeadwater
@@ -47,9 +49,11 @@ def generate(prompt):
         ended.set()
 
 async def main():
-    async with AsyncHeadwater({url!r}, token={TOKEN!r}) as streams:
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+    async with AsyncHeadwater({host!r}, token={TOKEN!r}) as streams:
         reply = streams.write({name!r}, tokens("prompt"))
-        async for number in streams.read({name!r}, wait_for={PATIENCE}):
+        await reply.created
+        async for number in streams.read({name!r}):
             if number == 3:
                 await streams.stop({name!r})
         print((await reply).reason, await asyncio.to_thread(ended.wait, {PATIENCE}))

@@ -46,9 +46,7 @@ class AsyncHeadwater:
         batch_delay: float | None = DEFAULT_DELAY,
     ) -> None:
         self._public_url = None if public_url is None else protocol.base_url(public_url)
-        self._connection = Connection(
-            url, token, timeout, retry_for, on_retry, http, may_bypass=batch_delay is not None
-        )
+        self._connection = Connection(url, token, timeout, retry_for, on_retry, http)
         self._sender = Sender(self._connection, batch_delay)
         self._has_token = bool(token)
         # The event loop has only weak references to tasks.

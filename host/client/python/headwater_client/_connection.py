@@ -3,17 +3,17 @@
 import asyncio
 import inspect
 import random
+import ssl
 import time
-from collections.abc import AsyncIterable, Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace
 from email.utils import mktime_tz, parsedate_tz
-from typing import cast
 
 import httpx
 
-from ._direct import NETWORK_ERRORS, Direct, may_need_proxy
+from ._direct import Direct, may_need_proxy
 from ._errors import HeadwaterError, has_mark, invalid_argument, is_problem, not_routed, refusal, unreachable
-from ._logs import quiet, warn
+from ._logs import quiet
 from ._pool import Pool
 from ._protocol import CLOSE_AFTER, CLOSE_REASON, base_url
 from ._timeouts import time_limit
@@ -46,8 +46,6 @@ class Request:
     """Selects the refusals that the caller handles, which are returned instead of raised."""
     is_live: bool = False
     """The body of a successful response is left for the caller, who must then call `Connection.finish`."""
-    may_bypass: bool = False
-    """A small POST or a live read, whose first attempt may bypass httpx."""
 
 
 @dataclass(slots=True)
@@ -121,7 +119,6 @@ class Connection:
         retry_for: float | None,
         on_retry: Callable[[HeadwaterError], object] | None,
         http: httpx.AsyncClient | None,
-        may_bypass: bool,
     ) -> None:
         if isinstance(url, str) or not isinstance(url, Sequence):
             url = [url]
@@ -138,9 +135,8 @@ class Connection:
         self._pool = Pool(http)
         self._connect_timeout = min(timeout, _CONNECT_TIMEOUT)
         self._direct: dict[str, Direct] = {}
-        for node in self._urls:
-            if may_bypass and self._pool.tls is not None and not may_need_proxy(node):
-                self._direct[node] = Direct(node, self._pool.tls, self._connect_timeout)
+        if self._pool.tls is not None:
+            self._direct = {node: Direct(node, self._pool.tls) for node in self._urls if not may_need_proxy(node)}
         # The URLs that have identified themselves as Headwater.
         self._identified: set[str] = set()
         self._requests = Turnstile(_REQUESTS_PER_TURN)
@@ -153,14 +149,10 @@ class Connection:
         return self._credential.current
 
     async def aclose(self) -> None:
-        self._close_direct()
+        for direct in self._direct.values():
+            direct.close()
         with quiet():
             await self._pool.aclose()
-
-    def _close_direct(self) -> None:
-        while self._direct:
-            _, direct = self._direct.popitem()
-            direct.close()
 
     def backoff(self, is_under_way: bool = False) -> Backoff:
         """A write or a read that is under way outlasts longer outages than a call, for which someone waits."""
@@ -195,7 +187,7 @@ class Connection:
 
     async def _send(self, request: Request, backoff: Backoff, first: Attempt | None) -> httpx.Response:
         has_renewed = False
-        attempt = first or await self._reach(request, backoff, may_bypass=request.may_bypass)
+        attempt = first or await self._reach(request, backoff)
         while True:
             response = attempt.response
             if response.is_success or request.accepts(response):
@@ -222,9 +214,11 @@ class Connection:
 
     async def send_batch(self, url: str, token: str, request: Request) -> httpx.Response:
         """Makes one attempt. The caller limits its time, reads the response's body, and then calls `finish`."""
-        if url in self._direct:
-            return await self._open_direct(url, token, request)
-        return await self._open(url, token, request)
+        if url not in self._direct:
+            return await self._open(url, token, request)
+        response = await self._direct[url].post(request.path, _headers(request, token), request.body)
+        self._identify(url, response)
+        return response
 
     async def finish(self, response: httpx.Response) -> None:
         try:
@@ -256,53 +250,20 @@ class Connection:
                 error.__cause__ = cause
             await backoff.wait(error)
 
-    async def _reach(self, request: Request, backoff: Backoff, may_bypass: bool = False) -> Attempt:
+    async def _reach(self, request: Request, backoff: Backoff) -> Attempt:
         """Repeats a request until a node responds."""
         while True:
             token = await self._token(request, backoff)
             await (self.reads if request.is_live else self._requests).enter()
             url = self.url
             try:
-                response = await self._try_direct(url, token, request) if may_bypass else None
-                if response is None:
-                    response = await self._open(url, token, request)
-                    if not (request.is_live and response.is_success):
-                        await self._read(response)
-                return Attempt(url, token, response)
-            except httpx.RequestError as cause:
-                await backoff.wait(self.broken(request, url, cause))
-            may_bypass = False
-
-    async def _try_direct(self, url: str, token: str, request: Request) -> httpx.Response | None:
-        """Returns `None` if httpx should send the request at once."""
-        if url not in self._direct:
-            return None
-        try:
-            async with time_limit(self._silence(request)):
-                response = await self._open_direct(url, token, request)
+                response = await self._open(url, token, request)
                 if not (request.is_live and response.is_success):
                     await self._read(response)
-            return response
-        except httpx.ConnectError:
-            # Nothing was sent. httpx reports that too, unless the application has mocked it.
-            return None
-        except NETWORK_ERRORS as cause:
-            raise httpx.TransportError(str(cause) or type(cause).__name__) from cause
-        except Exception as cause:  # noqa: BLE001
-            if self._direct:
-                self._close_direct()
-                warn("the client's own connections failed, so it uses httpx, which takes more CPU time", cause)
-            return None
-
-    async def _open_direct(self, url: str, token: str, request: Request) -> httpx.Response:
-        target = f"{request.path}?{httpx.QueryParams(request.query)}" if request.query else request.path
-        headers = _headers(request, token)
-        response = await self._direct[url].send(request.method, target, headers, request.body, self._silence(request))
-        self._identify(url, response)
-        return response
-
-    def _silence(self, request: Request) -> float:
-        return self.timeout + _KEEP_ALIVE_INTERVAL if request.is_live else self.timeout
+                return Attempt(url, token, response)
+            # httpx wraps an error of TLS only during the handshake.
+            except (httpx.RequestError, ssl.SSLError) as cause:
+                await backoff.wait(self.broken(request, url, cause))
 
     def _identify(self, url: str, response: httpx.Response) -> None:
         response.extensions["headwater_node"] = url
@@ -316,7 +277,7 @@ class Connection:
             await self.finish(response)
 
     async def _open(self, url: str, token: str, request: Request) -> httpx.Response:
-        silence = self._silence(request)
+        silence = self.timeout + _KEEP_ALIVE_INTERVAL if request.is_live else self.timeout
         http = self._pool.acquire()
         try:
             message = http.build_request(
@@ -351,13 +312,6 @@ async def _send_with_connect_timeout(http: httpx.AsyncClient, message: httpx.Req
             return await http.send(message, stream=True, follow_redirects=False)
     except TimeoutError as cause:
         raise httpx.ConnectTimeout(f"no connection within {seconds} s") from cause
-
-
-def chunks_of(response: httpx.Response) -> AsyncIterable[bytes]:
-    """The body of a live response. Where it can, it skips the generators of httpx."""
-    if "headwater_http" in response.extensions or "Content-Encoding" in response.headers:
-        return response.aiter_bytes()
-    return cast(httpx.AsyncByteStream, response.stream)
 
 
 def is_outage(status: int) -> bool:

@@ -8,8 +8,7 @@ from typing import Any
 
 import httpx
 
-from ._connection import Connection, Request, chunks_of
-from ._direct import NETWORK_ERRORS
+from ._connection import Connection, Request
 from ._errors import HeadwaterError, invalid_argument
 from ._events import Batch, EventParser
 from ._types import Reason
@@ -73,12 +72,11 @@ async def _follow(
     deadline = time.monotonic() + wait_for
     backoff = connection.backoff()
     next_connection = 0.0
-    may_bypass = True
     while True:
         await asyncio.sleep(max(0, next_connection - time.monotonic()))
         next_connection = time.monotonic() + _RECONNECT_INTERVAL
         # With `Accept: text/event-stream`, a node would hide a 429 or 503 behind an empty 200, for EventSource's sake.
-        request = Request(f"read {path}", "GET", path, query=query, is_live=True, may_bypass=may_bypass)
+        request = Request(f"read {path}", "GET", path, query=query, is_live=True)
         # A busy client may be late both with its own create and with this response.
         may_be_missing = is_awaited and (time.monotonic() < deadline or is_creating(path))
         try:
@@ -92,7 +90,7 @@ async def _follow(
         failure = None
         try:
             parser = EventParser(request.action, response)
-            async for chunk in chunks_of(response):
+            async for chunk in response.aiter_bytes():
                 await connection.reads.enter()
                 for batch in parser.feed(chunk):
                     yield batch
@@ -100,12 +98,11 @@ async def _follow(
                         return
             if batch is None:
                 raise httpx.ReadError("the response ended before its first control event")
-        except NETWORK_ERRORS as cause:
+        except (httpx.RequestError, OSError) as cause:
             failure = connection.broken(request, connection.node_of(response), cause)
         finally:
             await connection.finish(response)
 
-        may_bypass = batch is not None
         if batch is not None:
             query = {"offset": batch.offset, "live": "sse"}
             if batch.cursor is not None:

@@ -126,8 +126,7 @@ class Sender:
     async def send(self, request: Request, backoff: Backoff | None = None) -> httpx.Response:
         """Like `Connection.send`, for an append or a renewal."""
         stream = batch.stream_of(request)
-        request.may_bypass = batch.fits(request)
-        if self._pauses.is_paused or not request.may_bypass:
+        if self._pauses.is_paused or not batch.fits(request):
             return await self._send_alone(stream, request, backoff)
 
         loop = asyncio.get_running_loop()
