@@ -21,6 +21,7 @@ declare -A USES=(
     [postgresql]='Postgres::|"wal-postgres"'
     ["minio curl"]='Minio::|Store::S3|StoreProxy::'
     [helm]='tools::helm'
+    [node]='Program::node_lts'
     ["traefik python-packages node-packages"]='tools::traefik'
 )
 

@@ -10,7 +10,7 @@ declare -A TOOL_GROUPS=(
     [build]="cc clippy cargo-nextest"
     [tests]="wasm32-unknown-unknown clang wasm-ld chromium curl npm openssl systemd-analyze python3 python-packages
         node-packages client-packages chat-packages typescript-packages azurite nginx promtool postgresql minio helm
-        traefik overload"
+        traefik node overload"
     [linters]="python-linters bench-packages npm javascript-linters dashboard-packages client-packages chat-packages
         typescript-packages actionlint lychee"
     [network]="ip nft bench-packages"
@@ -48,6 +48,8 @@ declare -A CONDA_PACKAGES=(
     [llvm-profdata]=llvm-tools=22.1.2
     [helm]=kubernetes-helm=4.2.0
     [traefik]=traefik=3.7.1
+    # The newest line with long-term support. Most tests use the `node` on PATH.
+    [node]=nodejs=26.10.0
     [actionlint]=actionlint=1.7.12
     [lychee]=lychee=0.23.0
     [etcd]=etcd=3.4.16
