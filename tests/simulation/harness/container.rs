@@ -5,6 +5,7 @@ use super::{Cluster, admin_url, arm, machine, sleep_ms, url};
 use anyhow::{Context, Result, bail, ensure};
 use headwater_harness::prebuilt;
 use headwater_node::Exit;
+use headwater_node_recovery::starts::StartRecord;
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -181,6 +182,25 @@ impl Cluster {
                 return container;
             }
         }
+    }
+
+    /// Waits until the latest start has recorded its success, after which earlier failures hold back no start.
+    pub async fn wait_for_complete_start(&self) -> Result<()> {
+        let completed = async {
+            while !self.last_start().await?.is_complete {
+                sleep_ms(100).await;
+            }
+            Ok(())
+        };
+        timeout(PATIENCE, completed).await.context("the start does not complete")?
+    }
+
+    async fn last_start(&self) -> Result<StartRecord> {
+        let mut records: Vec<StartRecord> = Vec::new();
+        for text in self.stored("starts/").await.values() {
+            records.push(serde_json::from_slice(text)?);
+        }
+        records.into_iter().max_by_key(|record| record.number).context("no start is recorded")
     }
 
     async fn wait_until_started(&self, host: u64) {

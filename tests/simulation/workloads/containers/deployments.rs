@@ -77,6 +77,7 @@ impl Platform {
         let mut new =
             timeout(3 * STARTUP_GRACE, started).await.with_context(|| format!("held after {step}"))?;
         new.ready(&self.cluster).await?;
+        self.cluster.wait_for_complete_start().await?;
         Ok(new)
     }
 
