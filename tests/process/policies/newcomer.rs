@@ -52,12 +52,17 @@ fn the_policy_of_the_readme_is_tested_and_swapped_in() {
         else {
             anyhow::bail!("the section has other code blocks");
         };
-        let create = create.lines().last().context("no command")?;
+        let (_rustup, create) = create.split_once('\n').context("no command")?;
         let lock = root.join("Cargo.lock");
         let files = format!(
             "cp {lock:?} .\ncat >src/lib.rs <<'END'\n{policy}END\ncat >scenarios/basic.toml <<'END'\n{scenario}END"
         );
-        let printed = run_script(&cluster, &["set -ex", create, &files, test, swap].join("\n")).await?;
+        let step_1 = "headwater create /hello && headwater append /hello 'first line'";
+        let printed =
+            run_script(&cluster, &["set -ex", step_1, create, &files, test, swap].join("\n")).await?;
+        ensure!(printed.contains("/paid/a: node 2 -> 3") && printed.contains("1 of 1 moved"), "{printed}");
+        let sources = std::fs::read_dir(cluster.dir().join("newcomer/tiers/src"))?;
+        ensure!(sources.count() == 1, "the crate has a source file besides lib.rs");
         ensure!(printed.contains("basic.toml: 3 of 3 cases"), "{printed}");
         ensure!(printed.contains("node 3, by tiers"), "{printed}");
         ensure!(printed.contains("the emptiest node of its tier"), "{printed}");
