@@ -51,8 +51,10 @@ pub(crate) fn reject_imports(wasm: &[u8], remedy: impl FnOnce() -> String) -> Re
 /// Fails if a core module or a component from any toolchain has imports.
 pub fn check_no_imports(wasm: &[u8]) -> Result<()> {
     reject_imports(wasm, || {
-        "A policy has no files, network, clock or random numbers. Remove the code or the dependency that needs them, \
-         and compile without WASI, for example for wasm32-unknown-unknown"
+        "A policy has no files, network, clock or random numbers. Remove the code or the dependency that needs them. \
+         For Rust, TypeScript or JavaScript, run `headwater policy build` on the source, which builds without WASI. For \
+         C, use `clang --target=wasm32 -nostdlib`. The Go compiler always adds imports, so port Go to one of those \
+         languages"
             .to_owned()
     })
 }

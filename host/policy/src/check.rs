@@ -23,6 +23,9 @@ use std::sync::Arc;
 use wasmtime::Engine;
 use wasmtime::component::Component;
 
+/// How many imports an error lists. A node shortens long errors, which would cut off the remedy.
+const LISTED_IMPORTS: usize = 5;
+
 /// The policy's self-description.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Description {
@@ -70,7 +73,7 @@ pub struct Checked {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CheckError {
     /// Too large.
-    #[error("the component has {0} bytes, the limit is {MAX_COMPONENT_BYTES}")]
+    #[error("the component has {0} bytes, the limit is {MAX_COMPONENT_BYTES}. {remedy}", remedy = CheckError::SIZE_REMEDY)]
     TooLarge(usize),
     /// A core module.
     #[error(
@@ -85,9 +88,10 @@ pub enum CheckError {
     TooCostly(String),
     /// It imports something.
     #[error(
-        "a policy must have no imports, but this component imports: {}. Remove the code that needs them, and \
-         build for a target without WASI: wasm32-unknown-unknown. `headwater policy build` does that for a crate",
-        .0.join(", ")
+        "a policy must have no imports, but this component imports: {}. Remove the code that needs them. For \
+         Rust, TypeScript or JavaScript, run `headwater policy build` on the source, which builds without WASI. For C, \
+         use `clang --target=wasm32 -nostdlib`. The Go compiler always adds imports, so port Go to one of those languages",
+        list_imports(.0)
     )]
     Imports(Vec<String>),
     /// Fuel does not bound the calls between its inner components.
@@ -125,6 +129,22 @@ pub enum CheckError {
     /// A host error prevented validation. The component is not at fault.
     #[error("host error while validating the component: {0}")]
     Host(String),
+}
+
+impl CheckError {
+    /// What to do about a component that is too large.
+    #[doc(hidden)]
+    pub const SIZE_REMEDY: &str = "componentize-py and plain jco embed an interpreter that is too large: for \
+        TypeScript or JavaScript, run `headwater policy build` on the source instead, and port Python to \
+        TypeScript, Rust or C. In Rust or C, build with optimizations and without debug information, and embed \
+        less data";
+}
+
+fn list_imports(names: &[String]) -> String {
+    if names.len() <= LISTED_IMPORTS {
+        return names.join(", ");
+    }
+    format!("{}, and {} more", names[..LISTED_IMPORTS].join(", "), names.len() - LISTED_IMPORTS)
 }
 
 /// A [`CheckError`], with the failed call that caused it.

@@ -618,7 +618,7 @@ fn rejects_obsolete_and_foreign_components() {
         (export "wasi:cli/run@0.2.6" (instance $cli)))"#;
     let refused = check(&wat::parse_str(command).expect("parses"), 3).expect_err("refused").to_string();
     assert!(refused.contains("wasi:cli/environment@0.2.6, wasi:io/poll@0.2.6"), "{refused}");
-    assert!(refused.contains("a target without WASI: wasm32-unknown-unknown"), "{refused}");
+    assert!(refused.contains("on the source, which builds without WASI"), "{refused}");
 
     let old_command = r#"(module (import "wasi_snapshot_preview1" "proc_exit" (func (param i32))) (func (export "_start")))"#;
     assert_eq!(check(&wat::parse_str(old_command).expect("parses"), 3), Err(CheckError::CoreModule));

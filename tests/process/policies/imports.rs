@@ -35,7 +35,7 @@ fn a_module_or_a_component_with_imports_does_not_build() -> Result<()> {
     let file = temporary.path().join("clock.wasm");
     for (wasm, cause) in [(MODULE, "imports env.now"), (COMPONENT, "imports now")] {
         fs::write(&file, wasm)?;
-        expect_failure(&file, &[cause, "Remove the code or the dependency"])?;
+        expect_failure(&file, &[cause, "Remove the code or the dependency", "port Go"])?;
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ use headwater_env::Env;
 use headwater_guest_build::{JavaScriptPolicy, Toolchain, build_outside, check_no_imports, wrap};
 use headwater_node_api::Exit;
 use headwater_node_server::policy_source::{COMPONENT_HEADER, Source};
-use headwater_policy::FuelBudget;
+use headwater_policy::{CheckError, FuelBudget, MAX_COMPONENT_BYTES};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -47,6 +47,10 @@ pub fn component_of(source: &Source, env: &Env) -> anyhow::Result<Vec<u8>> {
 
 pub fn run(args: &BuildArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
     let (component, file) = build(args, env)?;
+    if component.len() > MAX_COMPONENT_BYTES {
+        note!("warning: no cluster accepts this policy: {}", CheckError::TooLarge(component.len()));
+    }
+
     let digest = headwater_policy::digest_of(&component).to_string();
     match as_json {
         true => print_json(&json!({ "file": file, "size": component.len(), "digest": digest })),

@@ -5,6 +5,7 @@ use crate::output::format::{sanitize, short_digest};
 use crate::output::{self, out, print_json};
 use crate::paths;
 use headwater_node_api::policies::{ActivePolicy, PushQuery, PushedPolicy, RemovedPolicy, RollbackRequest};
+use headwater_policy::{CheckError, MAX_COMPONENT_BYTES};
 use http::Method;
 use serde_json::Value;
 
@@ -15,6 +16,9 @@ pub async fn push(
     trusted: bool,
     as_json: bool,
 ) -> anyhow::Result<()> {
+    // A node or a proxy may close the connection of such an upload without a response.
+    anyhow::ensure!(component.len() <= MAX_COMPONENT_BYTES, CheckError::TooLarge(component.len()));
+
     let body = upload(client, component, name, trusted, as_json).await?;
     let PushedPolicy { digest, version, .. } = decode(&body)?;
     let message = format!(
