@@ -153,9 +153,13 @@ pub fn describe(view: &View) -> PolicySettings {
             .map(|it| it.since_ms.saturating_add(it.period.as_millis() as u64)),
         version: view.active_policy().index,
         config: settings.config.text().to_owned(),
-        on_failure: match settings.on_failure {
-            OnFailure::Fallback => FailureMode::Fallback,
-            OnFailure::Refuse => FailureMode::Refuse,
-        },
+        on_failure: failure_mode(settings.on_failure),
+    }
+}
+
+pub fn failure_mode(on_failure: OnFailure) -> FailureMode {
+    match on_failure {
+        OnFailure::Fallback => FailureMode::Fallback,
+        OnFailure::Refuse => FailureMode::Refuse,
     }
 }

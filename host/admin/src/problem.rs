@@ -52,6 +52,10 @@ impl Problem {
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail)
     }
 
+    pub(crate) fn status(&self) -> StatusCode {
+        self.status
+    }
+
     /// Builds the HTTP response.
     pub fn answer(&self) -> Response<Body> {
         self.encode().map(Body::new)

@@ -164,6 +164,13 @@ pub struct AuditEntry {
     /// Why the component was rejected, or why it failed its probation.
     #[schema(required)]
     pub why: Option<String>,
+    /// SHA-256 of the configuration that was activated, shadowed or rolled back, or empty if there was none. Null
+    /// for other changes, and if the responding node has no record of it.
+    #[schema(required)]
+    pub config_digest: Option<String>,
+    /// The failure mode that was activated or rolled back. Null for other changes, and without a record.
+    #[schema(required)]
+    pub on_failure: Option<FailureMode>,
 }
 
 string_enum! {
@@ -314,6 +321,9 @@ pub struct PolicyComponent {
     pub component: String,
     /// Its configuration as the active policy, else as the shadow, else in its last activation. Empty if it has none.
     pub config: String,
+    /// The failure mode that goes with `config`. Null for a shadow policy, and if no activation of it is kept.
+    #[schema(required)]
+    pub on_failure: Option<FailureMode>,
 }
 
 /// A policy that was removed.

@@ -115,6 +115,7 @@ impl Components {
             subscriptions: self.subscriptions.clone(),
             certificates: self.certificates.clone(),
             diagnosis,
+            settings_history: Arc::default(),
         }
     }
 

@@ -198,6 +198,11 @@ async fn decide_on_nodes(project: &Path) -> Result<()> {
     ensure!(String::from_utf8(untrusted.stderr)?.contains("--trusted"));
     node.command(&["policy", "deploy", &project.display().to_string(), "--config", &config]).await?;
 
+    let mut pull = Command::new(BINARY);
+    pull.args(["policy", "pull", "--admin", node.admin().base()]).current_dir(cluster.dir());
+    let pulled = output(&mut pull, 0)?;
+    ensure!(pulled.contains("--config rooms.config --on-failure fallback --trusted`"), "{pulled}");
+
     for stream in ["/rooms/a/chat", "/rooms/a/presence", "/rooms/b/chat", "/rooms/c/chat"] {
         ensure!(placed_stream(&cluster, node, stream).await? == 2, "{stream} is outside the zone");
     }

@@ -11,14 +11,14 @@ use crate::{AdminState, Problem, policy_settings};
 use axum::extract::FromRequestParts;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use headwater_metadata::decision::Config;
+use headwater_metadata::decision::{Config, OnFailure};
 use headwater_metadata::version::V16;
 use headwater_metadata::{Command, Digest, PolicyChange, View};
 use headwater_node_api::policies::{
     AuditAction, AuditEntry, Policy, PolicyComponent, PolicyInputs, PolicyList, PushQuery, PushedPolicy,
     RemovedPolicy,
 };
-use headwater_policy::{CheckError, Checked, FuelBudget, Policies, Report};
+use headwater_policy::{CheckError, Checked, FuelBudget, MAX_COMPONENT_BYTES, Policies, Report};
 use http::StatusCode;
 use http::request::Parts;
 use std::cell::LazyCell;
@@ -77,12 +77,12 @@ pub async fn list(LocalNode(state): LocalNode) -> Json<PolicyList> {
         shadow: active.shadow.map(|digest| digest.to_string()),
         without_effect: without_effect(&state, &view),
         policies: policies.collect(),
-        audit: audit_log(&view),
+        audit: audit_log(&state, &view),
     })
 }
 
-fn audit_log(view: &View) -> Vec<AuditEntry> {
-    let entries = view.audit().map(|entry| {
+fn audit_log(state: &AdminState, view: &View) -> Vec<AuditEntry> {
+    let entries = state.settings_history.annotate(view).into_iter().map(|(entry, settings)| {
         let (change, faults) = match entry.change {
             PolicyChange::Put => (AuditAction::Pushed, None),
             PolicyChange::Refused => (AuditAction::Rejected, None),
@@ -104,6 +104,8 @@ fn audit_log(view: &View) -> Vec<AuditEntry> {
             digest: entry.policy.to_string(),
             name: entry.name.to_string(),
             why: (!entry.why.is_empty()).then(|| entry.why.to_string()),
+            on_failure: settings.as_ref().and_then(|it| it.on_failure).map(policy_settings::failure_mode),
+            config_digest: settings.map(|it| it.config_digest),
         }
     });
     entries.collect()
@@ -125,26 +127,29 @@ pub async fn component(
     let policy = view
         .policy(resolve(&view, &reference)?)
         .ok_or_else(|| Problem::conflict("the native rule has no component: name a stored policy"))?;
+    let (config, on_failure) = last_settings(&view, policy.digest);
 
     Ok(Json(PolicyComponent {
         name: policy.name.to_string(),
         digest: policy.digest.to_string(),
         component: BASE64_STANDARD.encode(&policy.component),
-        config: last_config(&view, policy.digest).text().to_owned(),
+        config: config.text().to_owned(),
+        on_failure: on_failure.map(policy_settings::failure_mode),
     }))
 }
 
-fn last_config(view: &View, policy: Digest) -> Config {
+fn last_settings(view: &View, policy: Digest) -> (Config, Option<OnFailure>) {
     let active = view.active_policy();
     if active.policy == policy {
-        return view.policy_settings().config.clone();
+        let settings = view.policy_settings();
+        return (settings.config.clone(), Some(settings.on_failure));
     }
     if active.shadow == Some(policy) {
-        return view.shadow_config().clone();
+        return (view.shadow_config().clone(), None);
     }
 
     let last = view.rollback_stack().into_iter().rfind(|(earlier, _)| *earlier == policy);
-    last.map(|(_, settings)| settings.config).unwrap_or_default()
+    last.map(|(_, settings)| (settings.config, Some(settings.on_failure))).unwrap_or_default()
 }
 
 /// Push a policy
@@ -166,9 +171,20 @@ pub async fn push(
     LocalNode(state): LocalNode,
     PolicyName(name): PolicyName,
     Query(query): Query<PushQuery>,
-    RawBody(component): RawBody,
+    body: Result<RawBody, Problem>,
 ) -> Result<(StatusCode, Json<PushedPolicy>), Problem> {
+    let RawBody(component) = body.map_err(explain_size_limit)?;
     store(&state, name, component, query.trusted).await
+}
+
+/// A component that exceeds the limit of a request body does not reach the validation.
+fn explain_size_limit(problem: Problem) -> Problem {
+    if problem.status() != StatusCode::PAYLOAD_TOO_LARGE {
+        return problem;
+    }
+    let remedy = CheckError::SIZE_REMEDY;
+    let detail = format!("the component exceeds the limit of {MAX_COMPONENT_BYTES} bytes. {remedy}");
+    Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail)
 }
 
 /// Validates a component and adds it to the metadata.

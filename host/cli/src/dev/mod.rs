@@ -9,6 +9,7 @@ use self::control::{Control, NodeCommand};
 use self::demo::Demo;
 use self::temporary::TemporaryDir;
 use crate::local_cluster::LocalCluster;
+use crate::output::format::shell_word;
 use crate::output::out;
 use crate::shutdown::{stdin_closed, stop_signal};
 use anyhow::{Context, bail};
@@ -204,7 +205,7 @@ fn print_banner(cluster: &LocalCluster, demo: Option<&Demo>) {
 
     let first = nodes[0].client_url();
     let last = nodes[nodes.len() - 1].client_url();
-    let ca = cluster.ca_file().map(shell_word);
+    let ca = cluster.ca_file().map(|file| shell_word(&file.display().to_string()));
     let curl = ca.as_ref().map_or_else(|| "curl".to_owned(), |ca| format!("curl --cacert {ca}"));
 
     out!("data      {}", cluster.dir.display());
@@ -234,13 +235,6 @@ fn print_banner(cluster: &LocalCluster, demo: Option<&Demo>) {
         "\nTo see a failover, run `headwater dev kill ID` and `headwater dev restart ID` with the same --dir."
     );
     out!("Press Ctrl-C to stop the cluster.");
-}
-
-/// Quotes a path for a POSIX shell, if needed.
-fn shell_word(path: &Path) -> String {
-    let text = path.display().to_string();
-    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
-    if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 /// Executes commands and reports exits, until no node runs or awaits a restart.

@@ -25,6 +25,12 @@ pub fn escape(text: &str) -> String {
     escaped
 }
 
+/// Quotes an argument for a POSIX shell, if needed.
+pub fn shell_word(text: &str) -> String {
+    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
 /// Formats a value as it is spelled in the API. Null and empty collections become `-`.
 pub fn cell(value: impl Serialize) -> String {
     let join = |items: Vec<String>| if items.is_empty() { "-".to_owned() } else { items.join(",") };
@@ -71,6 +77,12 @@ mod tests {
     fn formats_byte_sizes() {
         let formatted = [0, 1023, 1536, 3 << 20, 5 << 40, 5 << 50].map(byte_size);
         assert_eq!(formatted, ["0 B", "1023 B", "1.5 KiB", "3.0 MiB", "5.0 TiB", "5120.0 TiB"]);
+    }
+
+    #[test]
+    fn quotes_shell_words() {
+        assert_eq!(shell_word("./rules-1.wasm"), "./rules-1.wasm");
+        assert_eq!(shell_word("it's $HOME"), r"'it'\''s $HOME'");
     }
 
     #[test]

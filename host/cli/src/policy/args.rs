@@ -109,7 +109,8 @@ pub enum ClusterCommand {
     Config,
     /// Save a stored policy in the current directory, to test it offline.
     ///
-    /// It writes NAME.wasm and, if the policy has a configuration, NAME.config. It overwrites no file.
+    /// It writes NAME.wasm and, if the policy has a configuration, NAME.config. It overwrites no file, and prints the
+    /// command that deploys them.
     Pull {
         /// Policy digest, digest prefix or name. Defaults to the active policy.
         policy: Option<String>,

@@ -4,8 +4,10 @@ use crate::client::{AdminClient, decode};
 use crate::output::format::{cell, plural, sanitize, short_digest};
 use crate::output::{print_json, print_table};
 use headwater_metadata::Digest;
-use headwater_node_api::policies::{AuditAction, AuditEntry, PolicyList};
+use headwater_node_api::policies::{AuditAction, AuditEntry, FailureMode, PolicyList};
 use headwater_node_protocol::time;
+
+const UNKNOWN: &str = "unknown";
 
 /// Prints the audit log, oldest entry first, and then recent failures.
 pub async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
@@ -14,8 +16,13 @@ pub async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
         print_json(&body["audit"]);
         return Ok(());
     }
-    let rows: Vec<_> = decode::<PolicyList>(&body)?.audit.iter().map(row).collect();
-    print_table(&["TIME", "INDEX", "NODE", "DIGEST", "POLICY", "WHAT"], &rows);
+
+    let PolicyList { audit, .. } = decode(&body)?;
+    let rows: Vec<_> = audit.iter().map(row).collect();
+    print_table(&["TIME", "INDEX", "NODE", "DIGEST", "POLICY", "CONFIG", "WHAT"], &rows);
+    if audit.iter().any(|entry| config(entry) == UNKNOWN) {
+        note!("this node has no record of some configurations; one that was running at the time may have");
+    }
     super::failures::append(client).await;
     Ok(())
 }
@@ -28,13 +35,30 @@ fn row(entry: &AuditEntry) -> Vec<String> {
     } else {
         (short_digest(&entry.digest), sanitize(&entry.name))
     };
-    vec![time::format(entry.at_ms), cell(entry.index), node, digest, name, describe(entry)]
+    vec![time::format(entry.at_ms), cell(entry.index), node, digest, name, config(entry), describe(entry)]
+}
+
+/// The digest of the configuration, as `deploy` prints it.
+fn config(entry: &AuditEntry) -> String {
+    let is_expected = entry.digest != Digest::BUILTIN.to_string()
+        && matches!(
+            entry.change,
+            AuditAction::Activated | AuditAction::RolledBack | AuditAction::ShadowStarted
+        );
+    match entry.config_digest.as_deref() {
+        None if is_expected => UNKNOWN.to_owned(),
+        None | Some("") => "-".to_owned(),
+        Some(digest) => short_digest(digest),
+    }
 }
 
 fn describe(entry: &AuditEntry) -> String {
     match (&entry.change, entry.faults.map(|faults| plural(faults, "fault"))) {
         (AuditAction::Pushed, _) => "pushed".to_owned(),
         (AuditAction::Rejected, _) => format!("refused: {}", cell(&entry.why)),
+        (AuditAction::Activated, _) if entry.on_failure == Some(FailureMode::Refuse) => {
+            "activated with --on-failure refuse".to_owned()
+        }
         (AuditAction::Reset, _) => "active after a placement reset".to_owned(),
         (AuditAction::Limited, Some(faults)) => format!("automatic rollback set to {faults} within a minute"),
         (AuditAction::Limited, None) => "automatic rollback disabled".to_owned(),
@@ -65,7 +89,7 @@ mod tests {
             row(&decode(&change).unwrap()).join(" ")
         };
         let digest = "0123456789abcdef".repeat(4);
-        let prefix = "2000-02-29T12:30:45.123Z 7 2 0123456789ab spread";
+        let prefix = "2000-02-29T12:30:45.123Z 7 2 0123456789ab spread unknown";
         assert_eq!(line("activated", None, &digest, "spread"), format!("{prefix} activated"));
         assert_eq!(
             line("rolled-back", Some(5), &digest, "spread"),
@@ -73,7 +97,7 @@ mod tests {
         );
         assert_eq!(
             line("activated", None, &Digest::BUILTIN.to_string(), ""),
-            "2000-02-29T12:30:45.123Z 7 2 - native activated"
+            "2000-02-29T12:30:45.123Z 7 2 - native - activated"
         );
     }
 }

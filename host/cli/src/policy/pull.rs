@@ -1,25 +1,24 @@
 //! `headwater policy pull`.
 
 use crate::client::{AdminClient, decode};
-use crate::output::format::{sanitize, short_digest};
+use crate::output::format::{cell, sanitize, shell_word, short_digest};
 use crate::output::{out, print_json};
 use crate::paths;
 use anyhow::{Context, Result, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use headwater_env::Env;
-use headwater_node_api::policies::{PolicyComponent, PolicyList};
+use headwater_node_api::policies::{FailureMode, PolicyComponent, PolicyList};
+use headwater_policy::{CheckError, all_is_metered};
 use serde_json::json;
 use std::io::ErrorKind;
 use std::path::Path;
 
 pub async fn run(client: &AdminClient, env: &Env, policy: Option<String>, as_json: bool) -> Result<()> {
-    let reference = match policy {
-        Some(policy) => policy,
-        None => decode::<PolicyList>(&client.get("/admin/policies").await?)?.active,
-    };
+    let list: PolicyList = decode(&client.get("/admin/policies").await?)?;
+    let reference = policy.unwrap_or_else(|| list.active.clone());
     let path = format!("{}/component", paths::admin_policy(&reference));
     let body = client.get(&path).await.context("cannot pull the policy")?;
-    let PolicyComponent { name, digest, component, config } = decode(&body)?;
+    let PolicyComponent { name, digest, component, config, on_failure } = decode(&body)?;
 
     let component = BASE64_STANDARD.decode(component).unwrap_or_default();
     ensure!(
@@ -27,7 +26,7 @@ pub async fn run(client: &AdminClient, env: &Env, policy: Option<String>, as_jso
         "cannot pull the policy: the response does not match its digest; try again"
     );
 
-    // The name must not select another directory.
+    // The name must not select another directory, and needs no quotes in a shell.
     let stem = name.replace(|it: char| !it.is_ascii_alphanumeric() && !"._-".contains(it), "_");
     let component_file = format!("{stem}.wasm");
     let config_file = (!config.is_empty()).then(|| format!("{stem}.config"));
@@ -45,13 +44,62 @@ pub async fn run(client: &AdminClient, env: &Env, policy: Option<String>, as_jso
     for (file, _) in &files {
         out!("{file}");
     }
+    let is_active = digest == list.active;
     let flag = config_file.as_ref().map(|file| format!(" --config {file}")).unwrap_or_default();
     note!(
         "pulled {} ({}); test it with `headwater policy test {component_file} SCENARIO{flag}`",
         sanitize(&name),
         short_digest(&digest)
     );
+    if config_file.is_none() && is_active {
+        note!("saved no configuration, because the policy runs without one");
+    } else if config_file.is_none() {
+        note!(
+            "saved no configuration, because the cluster has none for this policy. A rollback discards the one \
+             that it replaces, so if the policy needs one, pass your own file as --config"
+        );
+    }
+
+    let saved = Saved {
+        name: &name,
+        component_file: &component_file,
+        config_file: config_file.as_deref(),
+        // An earlier release reports it only in the list.
+        on_failure: on_failure.or(is_active.then_some(list.settings.on_failure)),
+        needs_trust: matches!(all_is_metered(&component), Err(CheckError::Parts(_) | CheckError::Listed(_))),
+    };
+    note!("deploy it with `{}`", sanitize(&deploy_command(&saved, &list)));
     Ok(())
+}
+
+/// What a deployment of the saved files needs to know.
+struct Saved<'a> {
+    name: &'a str,
+    component_file: &'a str,
+    config_file: Option<&'a str>,
+    on_failure: Option<FailureMode>,
+    needs_trust: bool,
+}
+
+/// Names the settings, because `deploy` would keep the active value of one that is left out.
+fn deploy_command(saved: &Saved<'_>, list: &PolicyList) -> String {
+    let mut command =
+        format!("headwater policy deploy {} --name {}", saved.component_file, shell_word(saved.name));
+
+    let is_update = list.policies.iter().any(|it| it.digest == list.active && it.name == saved.name);
+    if let Some(file) = saved.config_file {
+        command += &format!(" --config {file}");
+    } else if is_update && !list.settings.config.is_empty() {
+        command += " --config /dev/null";
+    }
+
+    if let Some(mode) = saved.on_failure {
+        command += &format!(" --on-failure {}", cell(mode));
+    }
+    if saved.needs_trust {
+        command += " --trusted";
+    }
+    command
 }
 
 /// Writes none of the files if one exists with other contents.

@@ -1,5 +1,8 @@
 //! `headwater policy deploy` with files.
 
+mod toolchains;
+mod versions;
+
 use super::node_changes::REQUIRE;
 use crate::harness::Cluster;
 use crate::harness::operator::Output;

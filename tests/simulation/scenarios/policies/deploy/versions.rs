@@ -1,0 +1,108 @@
+//! `policy log` and `policy pull` with several versions of a rules file.
+
+use crate::harness::Cluster;
+use crate::harness::operator::{expect_on, start};
+use crate::scenarios::scenario;
+use anyhow::{Context, Result, ensure};
+use headwater_harness::prebuilt;
+use headwater_metadata::sha256;
+
+fn rules(version: u32) -> String {
+    format!("# Version {version}")
+}
+
+/// The end of a row of `policy log`.
+fn row(version: u32, what: &str) -> String {
+    format!("{:.12} {what}", sha256(rules(version).as_bytes()).to_string())
+}
+
+async fn policy(cluster: &Cluster, args: &str) -> Result<String> {
+    Ok(expect_on(cluster, 1, &format!("policy {args}"), 0, &[]).await?.stderr)
+}
+
+async fn deploy(cluster: &Cluster, version: u32, flags: &str) -> Result<String> {
+    cluster.write_operator_file("rules.toml", rules(version))?;
+    policy(cluster, &format!("deploy rules.toml {flags}")).await
+}
+
+/// The columns CONFIG and WHAT of the rows for `rules`, after its push.
+async fn log(cluster: &Cluster, node: u64) -> Result<Vec<String>> {
+    let table = cluster.command(node, &["policy", "log"]).await?;
+    let rows = table.lines().map(|line| Vec::from_iter(line.split_whitespace()));
+    Ok(rows.filter(|cells| cells[4] == "rules").skip(1).map(|cells| cells[5..].join(" ")).collect())
+}
+
+#[test]
+fn the_log_tells_configurations_apart() {
+    scenario(async |cluster| {
+        start(cluster, 2).await?;
+        for version in [1, 2, 3, 1] {
+            deploy(cluster, version, "--on-failure fallback").await?;
+        }
+        policy(cluster, "rollback").await?;
+        policy(cluster, "rollback").await?;
+        cluster.write_operator_file("shadow.toml", rules(4))?;
+        policy(cluster, "shadow rules --config shadow.toml").await?;
+        deploy(cluster, 2, "--on-failure refuse").await?;
+        cluster.assert_converged().await;
+
+        let expected = [
+            row(1, "activated"),
+            row(2, "activated"),
+            row(3, "activated"),
+            row(1, "activated"),
+            row(1, "rolled back"),
+            row(3, "rolled back"),
+            row(4, "shadow started"),
+            row(2, "activated with --on-failure refuse"),
+        ];
+        assert_eq!(log(cluster, 1).await?, expected);
+        cluster.kill(2);
+        cluster.restart(2).await?;
+        assert_eq!(log(cluster, 2).await?, expected);
+
+        // A new node knows only what the metadata still holds.
+        cluster.start_ready(3).await;
+        let partial = log(cluster, 3).await?;
+        assert_eq!(partial[0], "unknown activated");
+        assert_eq!(partial[6..], expected[6..]);
+        expect_on(cluster, 3, "policy log", 0, &["no record of some configurations"]).await?;
+        Ok(())
+    });
+}
+
+/// Pulls a policy. Returns the arguments of the printed `headwater policy deploy`, and all notes.
+async fn pull(cluster: &Cluster, name: &str) -> Result<(String, String)> {
+    let notes = policy(cluster, &format!("pull {name}")).await?;
+    let (_, command) = notes.split_once("deploy it with `headwater policy ").context("no command")?;
+    Ok((command.trim_end_matches(['`', '\n']).to_owned(), notes))
+}
+
+#[test]
+fn pull_prints_the_command_that_deploys_what_it_saved() {
+    scenario(async |cluster| {
+        start(cluster, 1).await?;
+        deploy(cluster, 1, "--name edge --on-failure refuse").await?;
+        let (configured, notes) = pull(cluster, "edge").await?;
+        assert_eq!(configured, "deploy edge.wasm --name edge --config edge.config --on-failure refuse");
+        ensure!(!notes.contains("saved no configuration"), "{notes}");
+
+        policy(cluster, "rollback").await?;
+        let (unconfigured, notes) = pull(cluster, "edge").await?;
+        assert_eq!(unconfigured, "deploy edge.wasm --name edge");
+        ensure!(notes.contains("saved no configuration") && notes.contains("A rollback discards"), "{notes}");
+
+        policy(cluster, &configured).await?;
+        let settings = &cluster.api(1).policies().await?["settings"];
+        ensure!(settings["config"] == rules(1) && settings["on_failure"] == "refuse", "{settings}");
+
+        // Another component with this name must not inherit the active configuration.
+        policy(cluster, "push builtin:highest-id --name other").await?;
+        policy(cluster, "push builtin:rendezvous --name edge").await?;
+        let (_, notes) = pull(cluster, "other").await?;
+        ensure!(!notes.contains("/dev/null"), "{notes}");
+        cluster.write_operator_file("edge.wasm", prebuilt("rendezvous")?)?;
+        assert_eq!(pull(cluster, "edge").await?.0, "deploy edge.wasm --name edge --config /dev/null");
+        Ok(())
+    });
+}
