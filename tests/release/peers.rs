@@ -4,7 +4,7 @@ use crate::compare::differences;
 use crate::fixtures::{Release, test_releases};
 use crate::sandbox::{Sandbox, Server};
 use crate::transcript::Replay;
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use headwater_harness::http::Request;
 use headwater_harness::wait::WAIT_TIMEOUT;
 use headwater_harness::{Client, eventually};
@@ -261,20 +261,12 @@ async fn reports_the_same_classes_of_requests(release: Release) -> Result<()> {
     replay(release, "peer-owner", &server).await
 }
 
-/// An owner pushes only with a lease, which lapses if this process stalls for half a second.
 async fn pushes_the_same_frames(release: Release) -> Result<()> {
-    for _ in 0..3 {
-        if replay_pushes(release).await? {
-            return Ok(());
-        }
-    }
-    bail!("each response has ended before the last append")
-}
-
-/// Returns false if the response ends early.
-async fn replay_pushes(release: Release) -> Result<bool> {
     let sandbox = Sandbox::restore(release, "peer-owner").await?;
     let server = sandbox.serve(1, |_| ()).await?;
+
+    // An owner pushes only with a lease, which would lapse if this process stalled for half a second.
+    sandbox.freeze_leases();
     let metadata = &server.parts.metadata;
     let session = metadata.view().session_of(NodeId(1)).context("no session")?;
     eventually("a lease", || async { metadata.lease().holds(session).then_some(()).context("none") }).await?;
@@ -300,7 +292,7 @@ async fn replay_pushes(release: Release) -> Result<bool> {
         append(text).await?.expect(204)?;
         // The next append could otherwise share its frame.
         while !received.ends_with(text.as_bytes()) {
-            let Some(frame) = timeout(WAIT_TIMEOUT, body.frame()).await? else { return Ok(false) };
+            let frame = timeout(WAIT_TIMEOUT, body.frame()).await?.context("the response ended early")?;
             received.extend(frame?.into_data().unwrap_or_default());
         }
     }
@@ -308,5 +300,5 @@ async fn replay_pushes(release: Release) -> Result<bool> {
     writer.post(&url).header("stream-closed", "true").send().await?.expect(204)?;
     received.extend(timeout(WAIT_TIMEOUT, body.collect()).await??.to_bytes());
     assert_eq!(received, unhex(&recorded.exchange.response)?);
-    Ok(true)
+    Ok(())
 }

@@ -15,7 +15,7 @@ use headwater_node::node::{Node, Parts};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 use std::{fs, future, io};
 use tempfile::TempDir;
@@ -30,6 +30,7 @@ pub struct Sandbox {
     root: TempDir,
     env: Env,
     net: Arc<PrivateNet>,
+    frozen: Arc<OnceLock<Readings>>,
     /// Set if the recorded stores are tables.
     database: Option<Postgres>,
 }
@@ -46,7 +47,7 @@ impl Sandbox {
         let mut env = Env::real();
         let net = Arc::new(PrivateNet { real: env.net, listeners: Mutex::default() });
         env.net = net.clone();
-        Ok(Sandbox { release, root, env, net, database: None })
+        Ok(Sandbox { release, root, env, net, frozen: Arc::default(), database: None })
     }
 
     /// Also unpacks a recorded data directory and its stores.
@@ -64,8 +65,16 @@ impl Sandbox {
         }
         let start_ms = fs::read_to_string(sandbox.root().join("time-ms"))?.parse()?;
         let real = sandbox.env.clock;
-        sandbox.env.clock = Arc::new(ResumedClock { start_ms, started: real.monotonic(), real });
+        let frozen = sandbox.frozen.clone();
+        sandbox.env.clock = Arc::new(ResumedClock { start_ms, started: real.monotonic(), real, frozen });
         Ok(sandbox)
+    }
+
+    /// Stops the clocks that measure leases, so that a stall of this process ends none. Timers keep running.
+    pub fn freeze_leases(&self) {
+        let clock = &self.env.clock;
+        let now = Readings { wall_ms: clock.wall_ms(), boot: clock.boot() };
+        self.frozen.get_or_init(|| now);
     }
 
     pub fn root(&self) -> &Path {
@@ -227,15 +236,24 @@ impl Net for PrivateNet {
     }
 }
 
+struct Readings {
+    wall_ms: u64,
+    boot: Duration,
+}
+
 struct ResumedClock {
     start_ms: u64,
     started: Duration,
     real: Arc<dyn Clock>,
+    frozen: Arc<OnceLock<Readings>>,
 }
 
 impl Clock for ResumedClock {
     fn wall_ms(&self) -> u64 {
-        self.start_ms + (self.real.monotonic() - self.started).as_millis() as u64
+        match self.frozen.get() {
+            Some(frozen) => frozen.wall_ms,
+            None => self.start_ms + (self.real.monotonic() - self.started).as_millis() as u64,
+        }
     }
 
     fn monotonic(&self) -> Duration {
@@ -243,7 +261,7 @@ impl Clock for ResumedClock {
     }
 
     fn boot(&self) -> Duration {
-        self.real.boot()
+        self.frozen.get().map_or_else(|| self.real.boot(), |frozen| frozen.boot)
     }
 
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
