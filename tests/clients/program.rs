@@ -1,5 +1,5 @@
 //! Runs the JavaScript and Python programs in this directory. They take arguments, print lines of JSON, and
-//! treat a line on stdin as a signal.
+//! treat a line on stdin as a signal. Their stderr, which includes the logs of their nodes, becomes the test's.
 
 use anyhow::{Context, Result, bail, ensure};
 use headwater_harness::wait::{WAIT_TIMEOUT, wait_until};
@@ -7,7 +7,7 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
 
@@ -20,7 +20,7 @@ pub struct Program {
     child: Child,
     lines: Arc<Mutex<Vec<Value>>>,
     output: JoinHandle<()>,
-    errors: JoinHandle<String>,
+    errors: JoinHandle<()>,
 }
 
 impl Program {
@@ -61,11 +61,11 @@ impl Program {
                 printed.lock().unwrap_or_else(PoisonError::into_inner).push(line);
             }
         });
-        let mut errors = child.stderr.take().context("no stderr")?;
+        let mut errors = BufReader::new(child.stderr.take().context("no stderr")?).split(b'\n');
         let errors = tokio::spawn(async move {
-            let mut text = Vec::new();
-            let _ = errors.read_to_end(&mut text).await;
-            String::from_utf8_lossy(&text).into_owned()
+            while let Ok(Some(line)) = errors.next_segment().await {
+                eprintln!("{}", String::from_utf8_lossy(&line));
+            }
         });
         Ok(Program { name: format!("{script} {}", arguments.join(" ")), child, lines, output, errors })
     }
@@ -79,17 +79,15 @@ impl Program {
     pub async fn wait_for<T>(&mut self, what: &str, find: impl Fn(&[Value]) -> Option<T>) -> Result<T> {
         let what = format!("{}: {what}", self.name);
         let found = wait_until(&what, WAIT_TIMEOUT, || {
+            // Not the exit status, because the last lines may be read after the exit.
+            let has_ended = self.output.is_finished();
             let found = find(&self.lines());
-            let ended = self.child.try_wait();
             async move {
-                match (found, ended) {
-                    (Some(found), _) => Ok(Some(found)),
-                    (None, Ok(None)) => bail!("nothing yet"),
-                    (None, _) => Ok(None),
-                }
+                ensure!(found.is_some() || has_ended, "nothing yet");
+                Ok(found)
             }
         });
-        match found.await? {
+        match found.await.with_context(|| self.last_lines())? {
             Some(found) => Ok(found),
             None => bail!("{what}: the program exited\n{}", self.diagnostics().await),
         }
@@ -118,13 +116,17 @@ impl Program {
         self.lines().pop().with_context(|| format!("{name} printed nothing"))
     }
 
-    /// Kills the program and returns its stderr and its last lines, for messages.
+    /// Kills the program, waits for the rest of its stderr, and returns its last lines.
     async fn diagnostics(&mut self) -> String {
         let _ = self.child.kill().await;
-        let errors = (&mut self.errors).await.unwrap_or_default();
+        let _ = (&mut self.errors).await;
+        self.last_lines()
+    }
+
+    fn last_lines(&self) -> String {
         let lines = self.lines();
         let last = lines.iter().rev().take(5).rev().map(|line| line.to_string().chars().take(300).collect());
-        format!("{errors}\n{}", last.collect::<Vec<String>>().join("\n"))
+        last.collect::<Vec<String>>().join("\n")
     }
 }
 

@@ -52,7 +52,7 @@ export async function command(...args) {
 export async function startContainer(flags = []) {
   const addresses = ["--listen", `127.0.0.1:${serverPort}`, "--admin", "127.0.0.1:0", "--peer", "127.0.0.1:0"]
   const paths = ["--store", join(directory, "store"), "--data", mkdtempSync(join(directory, "data-"))]
-  const env = { HEADWATER_APP_TOKEN: TOKEN, HEADWATER_LOG: "error" }
+  const env = { HEADWATER_APP_TOKEN: TOKEN }
   const child = start(binary, ["serve", "--single", "--exit-with-stdin", ...addresses, ...paths, ...flags], { env })
   const url = `http://127.0.0.1:${serverPort}`
   await eventually(async () => assert.ok((await fetch(`${url}/__ds/ready`)).ok))
@@ -64,7 +64,9 @@ export async function startCluster(nodes, env = {}) {
   const dir = join(directory, "cluster")
   const flags = ["--nodes", String(nodes), "--slots", nodes > 1 ? "1,0" : "1", "--port", "0", "--dir", dir]
   // It is not killed, because it must stop its nodes.
-  const child = start(binary, ["dev", ...flags, "--json", "--temporary", "--exit-with-stdin"], { env })
+  const child = start(binary, ["dev", ...flags, "--json", "--temporary", "--exit-with-stdin"], {
+    env: { HEADWATER_LOG: "info,openraft=off", ...env },
+  })
   children.delete(child)
   const started = JSON.parse(await firstLine(child)).nodes
   const killNode = (id) => command("dev", "kill", String(id), "--dir", dir)

@@ -12,7 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Which store the nodes share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -506,13 +505,6 @@ impl Drop for Cluster {
 }
 
 fn new_directory(binary: &Path) -> Result<PathBuf> {
-    static NUMBER: AtomicU32 = AtomicU32::new(1);
     let target = binary.parent().and_then(Path::parent).context("the binary is in no target directory")?;
-    let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-    let dir = target.join("tmp").join(format!("cluster-{}-{number}", std::process::id()));
-    if dir.exists() {
-        fs::remove_dir_all(&dir)?;
-    }
-    fs::create_dir_all(&dir)?;
-    Ok(dir)
+    run::create_directory(&target.join("tmp"), "cluster")
 }

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// `headwater dev` with its output in a file. Dropping it interrupts the process.
+/// `headwater dev` with its output in a file. Dropping it interrupts the process, and prints that output.
 pub struct Dev {
     /// The process.
     pub child: Child,
@@ -79,6 +79,7 @@ impl Drop for Dev {
     fn drop(&mut self) {
         let _ = self.interrupt();
         let _ = self.child.wait();
+        println!("--- {}\n{}", self.output.display(), self.printed());
     }
 }
 

@@ -52,7 +52,7 @@ pub use cluster::{Builder, Cluster, Store};
 pub use http::{Client, Response};
 pub use node::Node;
 pub use receiver::Receiver;
-pub use run::run;
+pub use run::{run, test_dir};
 pub use scale::{is_long, scale};
 pub use streams::{files_below, placed_stream, prebuilt, reads_everywhere, transfer};
 pub use wait::{eventually, wait_until};

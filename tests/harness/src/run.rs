@@ -6,6 +6,7 @@ use std::cell::RefCell;
 use std::fs;
 use std::future::Future;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 thread_local! {
@@ -37,6 +38,24 @@ pub fn run(test: impl Future<Output = Result<()>>) {
 async fn with_timeout(test: impl Future<Output = Result<()>>) -> Result<()> {
     let timeout = if crate::is_long() { LONG_TIMEOUT } else { TIMEOUT };
     tokio::time::timeout(timeout, test).await.with_context(|| format!("test timed out after {timeout:?}"))?
+}
+
+/// A new directory for a test that starts nodes without a cluster. [`run`] treats it like a cluster's.
+pub fn test_dir() -> Result<PathBuf> {
+    let dir = create_directory(&std::env::temp_dir(), "headwater-test")?;
+    ended(dir.clone());
+    Ok(dir)
+}
+
+pub(crate) fn create_directory(parent: &Path, prefix: &str) -> Result<PathBuf> {
+    static NUMBER: AtomicU32 = AtomicU32::new(1);
+    let number = NUMBER.fetch_add(1, Ordering::Relaxed);
+    let dir = parent.join(format!("{prefix}-{}-{number}", std::process::id()));
+    if dir.exists() {
+        fs::remove_dir_all(&dir)?;
+    }
+    fs::create_dir_all(&dir)?;
+    Ok(dir)
 }
 
 /// Registers the directory of a dropped cluster, to be handled once the test's result is known.

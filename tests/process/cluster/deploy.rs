@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use headwater_harness::minio::{Minio, STORE_URL};
-use headwater_harness::{eventually, ports, run, tools};
+use headwater_harness::{eventually, ports, run, test_dir, tools};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
@@ -177,8 +177,7 @@ async fn helm(directory: &Path, args: &[&str], values: &[&str]) -> Result<String
 #[test]
 fn the_helm_chart_renders_a_secured_cluster() {
     run(async {
-        let temporary = tempfile::tempdir()?;
-        let directory = temporary.path();
+        let directory = &test_dir()?;
         let secret = make_credentials(directory).await?.join("node1");
         helm(directory, &["lint", "--strict"], &[]).await?;
         let objects = parse_yaml(&helm(directory, &["template", "prod", "-n", "apps"], &[]).await?).await?;
@@ -436,8 +435,7 @@ fn the_image_declares_no_volume() -> Result<()> {
 #[test]
 fn the_compose_file_describes_a_secured_cluster() {
     run(async {
-        let temporary = tempfile::tempdir()?;
-        let directory = temporary.path();
+        let directory = &test_dir()?;
         make_credentials(directory).await?;
         let file = parse_yaml(&fs::read_to_string(format!("{DEPLOY}/compose.yaml"))?).await?;
         let mut definitions = Vec::new();
@@ -483,8 +481,8 @@ fn compose_services_return_after_the_engine_restarts() {
 #[test]
 fn the_systemd_unit_describes_a_secured_cluster() {
     run(async {
-        let temporary = tempfile::tempdir()?;
-        let (directory, installed) = (temporary.path(), "/usr/local/bin/headwater");
+        let directory = &test_dir()?;
+        let installed = "/usr/local/bin/headwater";
         let credentials = make_credentials(directory).await?;
         let unit = fs::read_to_string(format!("{DEPLOY}/systemd/headwater.service"))?;
         let copy = directory.join("headwater.service");

@@ -3,10 +3,10 @@
 use anyhow::{Context, Result, ensure};
 use headwater_harness::node::Ended;
 use headwater_harness::wait::WAIT_TIMEOUT;
-use headwater_harness::{Client, eventually, placed_stream, ports, run};
+use headwater_harness::{Client, eventually, placed_stream, ports, run, test_dir};
 use rustix::process::Signal;
+use std::path::PathBuf;
 use std::process::Stdio;
-use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
@@ -36,13 +36,13 @@ sys.exit(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
 /// `serve` or `dev` with one node, in a terminal.
 struct Terminal {
     child: Child,
-    dir: TempDir,
+    dir: PathBuf,
     port: u16,
 }
 
 impl Terminal {
     async fn start(wrapper: Option<&str>, command: &str) -> Result<Terminal> {
-        let (dir, port) = (tempfile::tempdir()?, ports::reserve_with_offsets(&[100, 200]));
+        let (dir, port) = (test_dir()?, ports::reserve_with_offsets(&[100, 200]));
         let arguments = match command {
             "dev" => format!("dev --nodes 1 --port {port}"),
             _ => format!(
@@ -60,7 +60,7 @@ impl Terminal {
             .env("HEADWATER_LOG", "info,openraft=off")
             .current_dir(&dir)
             .stdin(Stdio::piped())
-            .stderr(std::fs::File::create(dir.path().join("log"))?)
+            .stderr(std::fs::File::create(dir.join("node.log"))?)
             .spawn()?;
         let terminal = Terminal { child, dir, port };
         eventually("the node to serve", || terminal.create("/before")).await?;
@@ -73,7 +73,7 @@ impl Terminal {
     }
 
     fn log(&self) -> String {
-        std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
+        std::fs::read_to_string(self.dir.join("node.log")).unwrap_or_default()
     }
 
     async fn close(&mut self) -> Result<()> {

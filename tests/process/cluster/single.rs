@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use headwater_harness::wait::WAIT_TIMEOUT;
-use headwater_harness::{Client, Response, eventually, ports, run};
+use headwater_harness::{Client, Response, eventually, ports, run, test_dir};
 use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -93,13 +93,13 @@ impl Container {
 #[test]
 fn a_first_start_serves_public_urls_and_logs_no_warning() {
     run(async {
-        let dir = tempfile::tempdir()?;
+        let dir = test_dir()?;
         let secrets = [
             ("HEADWATER_APP_TOKEN", OLD_TOKEN),
             ("HEADWATER_ADMIN_TOKEN", ADMIN_TOKEN),
             ("HEADWATER_ADMIN_READ_TOKEN", READ_TOKEN),
         ];
-        let node = Container::start(dir.path(), &secrets).await?;
+        let node = Container::start(&dir, &secrets).await?;
         node.call("", "PUT", "/a", "").await?.expect(401)?;
         let created = node.call(OLD_TOKEN, "PUT", "/a", "1").await?.expect(201)?;
         ensure!(created.header("location") == Some("https://streams.example/a"), "{}", created.describe());
@@ -127,7 +127,7 @@ fn a_first_start_serves_public_urls_and_logs_no_warning() {
         node.call_admin(OLD_TOKEN, "GET", "/admin/nodes").await?.expect(401)?;
         node.call(READ_TOKEN, "GET", "/a", "").await?.expect(401)?;
 
-        let mut second = Container::spawn(dir.path(), &secrets)?;
+        let mut second = Container::spawn(&dir, &secrets)?;
         // `wait` would close it, and the node could then stop cleanly before it fails.
         let _stdin = second.child.stdin.take();
         ensure!(timeout(WAIT_TIMEOUT, second.child.wait()).await??.code() == Some(1));
@@ -146,8 +146,8 @@ fn a_first_start_serves_public_urls_and_logs_no_warning() {
 #[test]
 fn the_client_port_accepts_ipv6_where_the_host_has_it() {
     run(async {
-        let dir = tempfile::tempdir()?;
-        let mut node = Container::start(dir.path(), &[("HEADWATER_APP_TOKEN", OLD_TOKEN)]).await?;
+        let dir = test_dir()?;
+        let mut node = Container::start(&dir, &[("HEADWATER_APP_TOKEN", OLD_TOKEN)]).await?;
         node.call(OLD_TOKEN, "PUT", "/a", "1").await?.expect(201)?;
         if std::net::TcpListener::bind("[::1]:0").is_ok() {
             node.url = node.url.replace("127.0.0.1", "[::1]");
@@ -160,9 +160,9 @@ fn the_client_port_accepts_ipv6_where_the_host_has_it() {
 #[test]
 fn removing_a_value_of_the_app_token_ends_it_and_its_urls() {
     run(async {
-        let dir = tempfile::tempdir()?;
+        let dir = test_dir()?;
         let both = [("HEADWATER_APP_TOKEN", OLD_TOKEN), ("HEADWATER_SECONDARY_APP_TOKEN", NEW_TOKEN)];
-        let node = Container::start(dir.path(), &both).await?;
+        let node = Container::start(&dir, &both).await?;
         node.call(OLD_TOKEN, "PUT", "/a", "1").await?.expect(201)?;
         node.call(NEW_TOKEN, "POST", "/a", "2").await?.expect(204)?;
         let old_url = node.sign(OLD_TOKEN).await?;
@@ -173,8 +173,8 @@ fn removing_a_value_of_the_app_token_ends_it_and_its_urls() {
         }
         node.stop().await?;
 
-        fs::remove_dir_all(dir.path().join("headwater-data"))?;
-        let node = Container::start(dir.path(), &[("HEADWATER_APP_TOKEN", NEW_TOKEN)]).await?;
+        fs::remove_dir_all(dir.join("headwater-data"))?;
+        let node = Container::start(&dir, &[("HEADWATER_APP_TOKEN", NEW_TOKEN)]).await?;
         node.call(OLD_TOKEN, "GET", "/a", "").await?.expect(401)?;
         node.call("", "GET", &old_url, "").await?.expect(401)?;
         ensure!(node.call("", "GET", &new_url, "").await?.expect(200)?.text() == "12");

@@ -7,18 +7,18 @@ mod volumes;
 
 use anyhow::{Context, Result, ensure};
 use headwater_harness::wait::WAIT_TIMEOUT;
-use headwater_harness::{eventually, ports};
+use headwater_harness::{eventually, ports, test_dir};
 use std::collections::BTreeMap;
 use std::fs;
+use std::path::PathBuf;
 use std::process::Stdio;
-use tempfile::TempDir;
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
 struct Container {
-    dir: TempDir,
+    dir: PathBuf,
     variables: BTreeMap<&'static str, String>,
     /// The program and its first arguments.
     entrypoint: Vec<&'static str>,
@@ -27,7 +27,7 @@ struct Container {
 impl Container {
     fn new() -> Result<Container> {
         let mut container = Container {
-            dir: tempfile::tempdir()?,
+            dir: test_dir()?,
             variables: BTreeMap::new(),
             entrypoint: vec![env!("CARGO_BIN_EXE_headwater")],
         };
@@ -51,7 +51,7 @@ impl Container {
     }
 
     fn path(&self, name: &str) -> String {
-        self.dir.path().join(name).display().to_string()
+        self.dir.join(name).display().to_string()
     }
 
     fn command(&self, line: &str) -> Command {
@@ -63,7 +63,7 @@ impl Container {
 
     fn spawn(&self, flags: &str) -> Result<Child> {
         let mut command = self.command(&format!("serve --exit-with-stdin {flags}"));
-        Ok(command.stdin(Stdio::piped()).stderr(fs::File::create(self.path("log"))?).spawn()?)
+        Ok(command.stdin(Stdio::piped()).stderr(fs::File::create(self.path("node.log"))?).spawn()?)
     }
 
     /// Starts the node, and waits until `headwater probe ready` passes.
@@ -88,7 +88,7 @@ impl Container {
     }
 
     fn log(&self) -> String {
-        fs::read_to_string(self.path("log")).unwrap_or_default()
+        fs::read_to_string(self.path("node.log")).unwrap_or_default()
     }
 }
 
