@@ -79,3 +79,26 @@ fn a_program_is_signalled_although_its_shell_keeps_waiting() {
         Ok(())
     });
 }
+
+#[test]
+fn a_cleanup_outlasts_the_signal_to_older_processes() {
+    run(async {
+        let cluster = one_node().await?;
+        // The first cleanup continues when the signal has ended the older process. The second is an orphan.
+        for (name, kill_after, cleanup) in [
+            ("waiting", "6s", "(cat waiting; sleep 0.2; echo uploaded)"),
+            ("orphan", "1h", "(sleep 0.5; echo uploaded) &"),
+        ] {
+            let script = format!(
+                "mkfifo {name}\ntrap '{cleanup}\nexit 0' TERM\nsleep 100 >{name} &\necho ready\nwait"
+            );
+            fs::write(cluster.dir().join("job.sh"), script)?;
+            let mut job =
+                Process::start(&cluster, &format!("run /{name} --kill-after {kill_after} -- sh job.sh"))?;
+            stop(&cluster, name, &job, Request::Terminate).await?;
+            job.exits(0).await?;
+            job.prints("uploaded\n").await?;
+        }
+        Ok(())
+    });
+}

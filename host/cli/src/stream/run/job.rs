@@ -154,9 +154,8 @@ impl Job {
 
     fn begin_delivery(&mut self, signal: Signal, has_reached_group: bool) {
         // After any other signal, `run` ends with the command and could not serve the rest.
-        let head_start = if STOP_SIGNALS.contains(&signal) { self.kill_after / 2 } else { Duration::ZERO };
-        let deadline = self.env.clock.monotonic() + head_start;
-        self.deliveries.push(Delivery::new(signal, has_reached_group, deadline));
+        let grace = if STOP_SIGNALS.contains(&signal) { self.kill_after } else { Duration::ZERO };
+        self.deliveries.push(Delivery::new(signal, has_reached_group, grace));
         self.has_sent_term |= signal == Signal::TERM;
         self.deliver();
     }
