@@ -6,16 +6,18 @@ use crate::redirect::{check_redirect, check_token_redirect};
 use crate::request::Request;
 use crate::response::Response;
 use crate::session::Session;
+use crate::transport::Timeouts;
 use crate::{Error, ErrorKind, Result};
 use http::{HeaderValue, Method, StatusCode, header};
 use std::time::Duration;
 
 const MAX_REDIRECTS: usize = 10;
-/// Timeout for response headers. Long enough for a long-poll or a slow upload.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(90);
-/// Timeout of a first attempt that can be repeated. A node responds within 10 s, but a reused connection to a
-/// dead machine gives no sign.
-const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
+/// Long enough for a long-poll.
+const LONG_TIMEOUT: Duration = Duration::from_secs(90);
+/// A node responds within 10 s, but one that is frozen, or a reused connection to a dead machine, gives no sign.
+pub const SHORT_TIMEOUT: Duration = Duration::from_secs(15);
+/// The slowest link, in bytes per second, over which a body that has been written may still be on its way.
+const MIN_UPLOAD_RATE: u64 = 2 << 10;
 /// Timeout after a redirect from a node without a quorum, whose target may hang and will not be replaced.
 const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(6);
 /// Timeout for testing whether a node can reach an owner. It delays a failover, so it is short.
@@ -26,6 +28,8 @@ pub struct Attempt<'a> {
     pub request: &'a Request<'a>,
     pub request_id: u64,
     pub is_first: bool,
+    /// What is left of the request's time, counted from its start.
+    pub time_left: Duration,
     pub token: Option<HeaderValue>,
     /// Whether nodes should forward the request, because their redirects cannot be followed.
     pub wants_forwarding: bool,
@@ -46,7 +50,7 @@ impl Attempt<'_> {
         let request = self.request;
         let mut referral = None;
         for _ in 0..=MAX_REDIRECTS {
-            let response = match (self.exchange(request, &url, self.timeout()).await, referral.take()) {
+            let response = match (self.exchange(request, &url, self.timeouts()).await, referral.take()) {
                 (Ok(response), _) => response,
                 (Err(error), Some(referral)) if self.switch_to_forwarding(&error, &referral).await => {
                     url = referral.from;
@@ -92,7 +96,8 @@ impl Attempt<'_> {
             return false;
         }
         let probe = Request::new(Method::HEAD, self.request.path);
-        let works = self.exchange(&probe, &referral.from, PROBE_TIMEOUT).await.is_ok_and(|response| {
+        let timeouts = Timeouts::both(PROBE_TIMEOUT);
+        let works = self.exchange(&probe, &referral.from, timeouts).await.is_ok_and(|response| {
             let is_same_owner = response.headers.get(OWNER).is_none_or(|owner| *owner == referral.owner);
             is_same_owner && (response.status.is_success() || response.status.is_client_error())
         });
@@ -102,7 +107,7 @@ impl Attempt<'_> {
         works
     }
 
-    async fn exchange(&self, source: &Request<'_>, url: &str, timeout: Duration) -> Result<Response> {
+    async fn exchange(&self, source: &Request<'_>, url: &str, timeouts: Timeouts) -> Result<Response> {
         let Session { env, transport, identities, .. } = self.session;
         let mut request = http::Request::new(source.body.clone());
         *request.method_mut() = source.method.clone();
@@ -123,11 +128,7 @@ impl Attempt<'_> {
                 .insert(FOLLOW_REDIRECTS, HeaderValue::from_static(if wants_forwarding { "0" } else { "1" }));
         }
 
-        let Some(response) = env.timeout(timeout, transport.send(request)).await else {
-            return Err(Error::new(ErrorKind::Interrupted, format!("timed out after {timeout:?}")));
-        };
-        let response = response?;
-
+        let response = transport.send_within(env, request, timeouts).await?;
         let has_data = response.status().is_success() && response.headers().contains_key(NEXT_OFFSET);
         let mut response = if source.defers_body && has_data {
             Response::defer(url, response)
@@ -138,15 +139,23 @@ impl Attempt<'_> {
         Ok(response)
     }
 
-    fn timeout(&self) -> Duration {
-        if self.request.live {
-            RESPONSE_TIMEOUT
-        } else if self.no_quorum.is_some() && self.request.body.is_empty() {
-            NO_QUORUM_TIMEOUT
-        } else if self.is_first && self.request.idempotent && self.session.transport.has_connected() {
-            FIRST_ATTEMPT_TIMEOUT
+    fn timeouts(&self) -> Timeouts {
+        let request = self.request;
+        if request.live {
+            Timeouts::both(LONG_TIMEOUT)
+        } else if self.no_quorum.is_some() && request.body.is_empty() {
+            Timeouts::both(NO_QUORUM_TIMEOUT)
+        } else if self.is_first && request.idempotent {
+            // Leaves time for another connection or node.
+            Timeouts::both(SHORT_TIMEOUT)
+        } else if request.defers_body {
+            // Another kind of server may load the whole stream before it responds.
+            Timeouts::both(LONG_TIMEOUT)
         } else {
-            RESPONSE_TIMEOUT
+            // The buffers of a tunnel or a proxy hide how much of the body has arrived.
+            let upload = Duration::from_secs(request.body.len() as u64 / MIN_UPLOAD_RATE);
+            let write = self.time_left.clamp(SHORT_TIMEOUT, LONG_TIMEOUT);
+            Timeouts { write, response: upload.clamp(write, LONG_TIMEOUT) }
         }
     }
 }

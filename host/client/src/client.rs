@@ -4,6 +4,7 @@ use crate::address::{node_url, stream_path};
 use crate::connector::Connector;
 use crate::intermediary::Identities;
 use crate::owners::Owners;
+use crate::progress::MAX_UNSENT;
 use crate::proxy::Proxies;
 use crate::roots::Roots;
 use crate::session::{RetryObserver, Session};
@@ -171,6 +172,10 @@ impl Builder {
     /// How long to retry a request after its first failure. The default is 30 s.
     ///
     /// A request fails sooner if the cluster has no quorum, or if `Retry-After` exceeds the remaining time.
+    ///
+    /// Nodes that do not respond get this time from the request's start, but at least 15 s for each attempt. An
+    /// append or a delete, which cannot be repeated, waits for at most 90 s. The time that an upload or a download
+    /// spends making progress is not limited.
     pub fn retry_timeout(self, retry_timeout: Duration) -> Builder {
         Builder { retry_timeout, ..self }
     }
@@ -207,7 +212,8 @@ impl Builder {
 
     /// Validates the settings and creates the client. It connects on first use.
     pub fn build(self) -> Result<Client> {
-        let env = self.env.unwrap_or_else(Env::real);
+        let mut env = self.env.unwrap_or_else(Env::real);
+        env.net = env.net.with_max_unsent(MAX_UNSENT).unwrap_or(env.net);
         if let Some(token) = &self.first_token {
             self.token.set(bearer(token)?);
         }

@@ -1,6 +1,7 @@
 //! Opens connections through [`Env`], with TLS for `https` URLs.
 
 use crate::address::parse_url;
+use crate::progress::Progress;
 use crate::proxy::{self, Proxies};
 use crate::roots::Roots;
 use crate::verifier::explain_tls;
@@ -78,10 +79,12 @@ impl Connector {
                 }
                 None => self.env.net.connect(&address).await?,
             };
-            io::Result::Ok(match tls {
-                Some((connector, name)) => Socket(Box::new(connector.connect(name, tcp).await?), false),
-                None => Socket(tcp, proxy.is_some()),
-            })
+            let is_proxied = proxy.is_some() && tls.is_none();
+            let connection: Box<dyn headwater_env::Connection> = match tls {
+                Some((connector, name)) => Box::new(connector.connect(name, tcp).await?),
+                None => tcp,
+            };
+            io::Result::Ok(Socket { connection, is_proxied, progress: Progress::new(self.env.clock.clone()) })
         };
 
         // A dead machine drops packets instead of refusing. The first connection calibrates for slow DNS.
@@ -123,12 +126,17 @@ impl Service<Uri> for Connector {
     }
 }
 
-/// Implements hyper-util's [`Connection`] for an [`Env`] connection. The flag is set if a proxy reads the requests.
-pub struct Socket(Box<dyn headwater_env::Connection>, bool);
+/// Implements hyper-util's [`Connection`] for an [`Env`] connection.
+pub struct Socket {
+    connection: Box<dyn headwater_env::Connection>,
+    /// Whether a proxy reads the requests.
+    is_proxied: bool,
+    progress: Progress,
+}
 
 impl Connection for Socket {
     fn connected(&self) -> Connected {
-        Connected::new().proxy(self.1)
+        Connected::new().proxy(self.is_proxied).extra(self.progress.clone())
     }
 }
 
@@ -138,13 +146,14 @@ impl AsyncRead for Socket {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buf)
+        Pin::new(&mut self.connection).poll_read(cx, buf)
     }
 }
 
 impl AsyncWrite for Socket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, buf)
+        let result = Pin::new(&mut self.connection).poll_write(cx, buf);
+        self.progress.record(result)
     }
 
     fn poll_write_vectored(
@@ -152,18 +161,19 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write_vectored(cx, bufs)
+        let result = Pin::new(&mut self.connection).poll_write_vectored(cx, bufs);
+        self.progress.record(result)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.0.is_write_vectored()
+        self.connection.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
+        Pin::new(&mut self.connection).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
+        Pin::new(&mut self.connection).poll_shutdown(cx)
     }
 }

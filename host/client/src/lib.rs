@@ -63,6 +63,7 @@ mod mock;
 mod network_test;
 mod owners;
 mod producer;
+mod progress;
 mod protocol;
 mod proxy;
 mod reader;
@@ -75,6 +76,8 @@ mod session;
 #[cfg(test)]
 mod session_test;
 mod stream;
+#[cfg(test)]
+mod timeout_test;
 mod token;
 #[cfg(test)]
 mod token_test;

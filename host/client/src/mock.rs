@@ -51,6 +51,16 @@ impl Network {
         self.0.delay(host, "client", delay);
     }
 
+    /// Delays every 64 KiB that the client sends to a host.
+    pub fn throttle(&self, host: &str, delay: Duration) {
+        self.0.delay("client", host, delay);
+    }
+
+    /// Listens on port 80. If nobody accepts, this is a frozen node: clients connect, and nothing is read.
+    pub async fn listen(&self, host: &str) -> Box<dyn Listener> {
+        self.0.env(host).net.bind(SocketAddr::from(([0, 0, 0, 0], 80))).await.unwrap()
+    }
+
     /// A client of `http://a`.
     pub fn client(&self) -> Builder {
         Client::builder("http://a").env(self.env())
@@ -60,7 +70,7 @@ impl Network {
     ///
     /// An entry is a status with optional headers, and optionally an empty line and a body.
     pub async fn serve(&self, host: &str, script: &[&str]) -> Requests {
-        let listener = self.0.env(host).net.bind(SocketAddr::from(([0, 0, 0, 0], 80))).await.unwrap();
+        let listener = self.listen(host).await;
         let script = script.iter().map(|it| (*it).to_owned()).collect();
         let requests = Requests::default();
         tokio::spawn(play(listener, script, requests.clone()));

@@ -1,6 +1,6 @@
 //! Retries a request, and renews its token.
 
-use crate::attempt::Attempt;
+use crate::attempt::{Attempt, SHORT_TIMEOUT};
 use crate::intermediary::{Identities, is_gateway_error};
 use crate::owners::Owners;
 use crate::request::Request;
@@ -54,15 +54,19 @@ impl Session {
         if self.token.current().is_none() {
             self.token.renew(&self.env, None).await?;
         }
+        let begun = self.env.clock.monotonic();
         loop {
             let route = self.owners.route(request.path);
             let token = self.token.current();
             let started = self.env.clock.monotonic();
+            let is_first = first_failure.is_none();
             let mut attempt = Attempt {
                 session: self,
                 request,
                 request_id,
-                is_first: first_failure.is_none(),
+                is_first,
+                // Whole seconds, because an error names the timeout.
+                time_left: timeout.saturating_sub(Duration::from_secs((started - begun).as_secs())),
                 token,
                 wants_forwarding: self.owners.prefers_forwarding(started),
                 no_quorum: None,
@@ -107,8 +111,11 @@ impl Session {
             // Counts from the first failure, which alone can exceed the timeout if the node hangs.
             let left = timeout.saturating_sub(now - *first_failure.get_or_insert(now));
             let delay = backoff.next_delay().max(retry_after.unwrap_or_default());
-            let may_recover =
-                self.transport.has_connected() && (attempt.no_quorum.is_none() || request.unattended);
+            // If a retry hangs too, the time before the first failure counts.
+            let is_frozen = !is_first && now - started >= SHORT_TIMEOUT && now - begun >= timeout;
+            let may_recover = self.transport.has_connected()
+                && !is_frozen
+                && (attempt.no_quorum.is_none() || request.unattended);
             if !retryable || delay > left || !(may_recover || nodes_tried < self.owners.node_count()) {
                 return Err(error);
             }

@@ -4,15 +4,19 @@
 //! `/a/../b` to `/b` and `/a\b` to `/a/b`, which can be other streams. hyper-util sends the path unchanged.
 
 use crate::connector::Connector;
+use crate::progress::{LastWrite, last_write};
 use crate::{Error, ErrorKind, Result};
 use bytes::Bytes;
+use headwater_env::Env;
 use http::uri::Scheme;
 use http::{Method, Request, Response, Uri, header};
 use http_body_util::Full;
 use hyper::body::Incoming;
+use hyper_util::client::legacy::connect::capture_connection;
 use hyper_util::client::legacy::{self, Client};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use std::error::Error as _;
+use std::pin::pin;
 use std::time::Duration;
 
 /// Some firewalls reject requests without one.
@@ -21,6 +25,31 @@ pub(crate) const USER_AGENT: &str = concat!("headwater/", env!("CARGO_PKG_VERSIO
 /// Below the idle timeouts of nodes and common proxies. A write that is sent just as the server closes the
 /// connection could not be retried safely.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A slow receiver makes room in steps of uneven size, so a write may wait this many times longer than any before.
+const WAIT_GROWTH: u64 = 6;
+
+/// How long a connection may take no data before a request fails.
+#[derive(Clone, Copy)]
+pub(crate) struct Timeouts {
+    /// While a part of the request waits to be written, unless the link has proved to be slow.
+    pub write: Duration,
+    /// From the end of the request to the response headers. At least as long as `write`.
+    pub response: Duration,
+}
+
+impl Timeouts {
+    pub fn both(timeout: Duration) -> Timeouts {
+        Timeouts { write: timeout, response: timeout }
+    }
+
+    fn after(self, last: LastWrite) -> Duration {
+        if !last.is_blocked {
+            return self.response;
+        }
+        Duration::from_secs(last.longest_wait.as_secs() * WAIT_GROWTH).clamp(self.write, self.response)
+    }
+}
 
 /// Sends each request once. Does not follow redirects.
 pub struct Transport {
@@ -68,6 +97,31 @@ impl Transport {
             request.headers_mut().insert(header::CONTENT_LENGTH, 0.into());
         }
         self.client.request(request.map(Full::new)).await.map_err(|error| explain(&error, is_plain))
+    }
+
+    /// Like [`Transport::send`], but fails once the request makes no progress. Connecting has its own timeout.
+    pub(crate) async fn send_within(
+        &self,
+        env: &Env,
+        mut request: Request<Bytes>,
+        timeouts: Timeouts,
+    ) -> Result<Response<Incoming>> {
+        let connection = capture_connection(&mut request);
+        let mut response = pin!(self.send(request));
+        let mut next_check = timeouts.write;
+        loop {
+            if let Some(result) = env.timeout(next_check, &mut response).await {
+                return result;
+            }
+            let Some(last) = last_write(&connection) else { continue };
+
+            let timeout = timeouts.after(last);
+            let left = (last.time + timeout).saturating_sub(env.clock.monotonic());
+            if left.is_zero() {
+                return Err(Error::new(ErrorKind::Interrupted, format!("timed out after {timeout:?}")));
+            }
+            next_check = left.min(timeouts.write);
+        }
     }
 }
 

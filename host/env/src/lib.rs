@@ -77,7 +77,7 @@ impl Env {
         Env {
             clock: Arc::new(real::RealClock::new()),
             entropy: Arc::new(real::RealEntropy),
-            net: Arc::new(real::RealNet),
+            net: Arc::new(real::RealNet::default()),
             disk: Arc::new(RealDisk),
         }
     }
@@ -195,6 +195,12 @@ pub trait Net: Send + Sync {
     fn connect<'a>(&'a self, authority: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>>;
     /// Resolves a host name, for callers that must check an address before connecting.
     fn resolve<'a>(&'a self, host: &'a str) -> BoxFuture<'a, io::Result<Vec<IpAddr>>>;
+    /// The same network, with [`Listener::limit_unsent`] for the connections that it opens. `None` if it has no
+    /// such setting.
+    #[doc(hidden)]
+    fn with_max_unsent(&self, _bytes: u32) -> Option<Arc<dyn Net>> {
+        None
+    }
 }
 
 /// A listening socket.

@@ -15,6 +15,7 @@ use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
@@ -80,7 +81,10 @@ impl Entropy for RealEntropy {
     }
 }
 
-pub(crate) struct RealNet;
+#[derive(Default)]
+pub(crate) struct RealNet {
+    max_unsent: Option<u32>,
+}
 
 struct RealListener {
     listener: TcpListener,
@@ -105,6 +109,11 @@ impl Net for RealNet {
             let stream = connected
                 .map_err(|e| io::Error::new(e.kind(), format!("cannot connect to {authority}: {e}")))?;
             stream.set_nodelay(true)?;
+            if let Some(bytes) = self.max_unsent
+                && let Err(error) = platform::limit_unsent(&stream, bytes)
+            {
+                tracing::debug!(%error, "cannot limit the unsent bytes of a socket");
+            }
             Ok(Box::new(stream) as Box<dyn Connection>)
         })
     }
@@ -115,6 +124,10 @@ impl Net for RealNet {
             let found = found.map_err(|e| io::Error::new(e.kind(), format!("cannot resolve {host}: {e}")))?;
             Ok(found.map(|address| address.ip()).collect())
         })
+    }
+
+    fn with_max_unsent(&self, bytes: u32) -> Option<Arc<dyn Net>> {
+        Some(Arc::new(RealNet { max_unsent: Some(bytes) }))
     }
 }
 

@@ -70,11 +70,11 @@ pub(super) fn set_direct_io(file: &std::fs::File, enabled: bool) {
 }
 
 /// Sets `TCP_NOTSENT_LOWAT`, which accepted sockets inherit. Does nothing on macOS.
-pub(super) fn limit_unsent(listener: &tokio::net::TcpListener, bytes: u32) -> std::io::Result<()> {
+pub(super) fn limit_unsent(socket: &impl std::os::fd::AsFd, bytes: u32) -> std::io::Result<()> {
     #[cfg(target_os = "linux")]
-    socket2::SockRef::from(listener).set_tcp_notsent_lowat(bytes)?;
+    socket2::SockRef::from(socket).set_tcp_notsent_lowat(bytes)?;
     #[cfg(not(target_os = "linux"))]
-    let _ = (listener, bytes);
+    let _ = (socket, bytes);
     Ok(())
 }
 
