@@ -12,6 +12,7 @@ pub mod balance;
 pub mod cluster;
 pub mod defaults;
 pub mod diagnosis;
+pub mod difference;
 pub mod erasure;
 pub mod events;
 mod exit;

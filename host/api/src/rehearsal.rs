@@ -1,5 +1,6 @@
 //! `/admin/policies/{policy}/rehearse`.
 
+use crate::difference::RehearsalDifference;
 use crate::outages::{Outage, Survive};
 use crate::policies::FailureMode;
 use crate::query::{distinct_parameters, unknown_parameter};
@@ -43,6 +44,9 @@ pub struct RehearsalStep {
     pub streams: SampleCursor,
     /// In the sample of requests.
     pub requests: SampleCursor,
+    /// Whether an earlier step has warned about requests. The text then starts with an extra zero, which a node of an
+    /// earlier release ignores.
+    pub has_warned: bool,
 }
 
 /// A position in a sample that is ordered by hash.
@@ -65,8 +69,9 @@ impl FromStr for RehearsalStep {
             let (tried, last) = text.split_once('-')?;
             Some(SampleCursor { tried: tried.parse::<u32>().ok()?.into(), last: last.parse().ok()? })
         };
+        let has_warned = text.starts_with('0') && !text.starts_with("0-");
         let step = text.split_once('.').and_then(|(streams, requests)| {
-            Some(RehearsalStep { streams: cursor(streams)?, requests: cursor(requests)? })
+            Some(RehearsalStep { streams: cursor(streams)?, requests: cursor(requests)?, has_warned })
         });
         step.ok_or_else(|| {
             format!("invalid step `{text}`: expected `first`, or `next_step` of the last response")
@@ -76,8 +81,9 @@ impl FromStr for RehearsalStep {
 
 impl fmt::Display for RehearsalStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let RehearsalStep { streams, requests } = self;
-        write!(f, "{}-{}.{}-{}", streams.tried, streams.last, requests.tried, requests.last)
+        let RehearsalStep { streams, requests, has_warned } = self;
+        let mark = if *has_warned { "0" } else { "" };
+        write!(f, "{mark}{}-{}.{}-{}", streams.tried, streams.last, requests.tried, requests.last)
     }
 }
 
@@ -120,7 +126,7 @@ pub struct NodeChange {
     pub labels: Option<BTreeMap<String, String>>,
 }
 
-/// What a policy would break that works under the active one.
+/// What a policy would break that works under the active one, and what else it would change.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Rehearsal {
     /// Policy digest.
@@ -142,8 +148,10 @@ pub struct Rehearsal {
     pub lockouts: Vec<String>,
     /// Likely causes of the regressions.
     pub causes: Vec<String>,
-    /// The policy's warnings about its configuration, and older requests that it would reject or fail on. They do
-    /// not fail a rehearsal.
+    /// How the decisions would change. With `step`, it covers only that step. Null for `drain` and `change`.
+    pub difference: Option<RehearsalDifference>,
+    /// The policy's warnings about its configuration, requests that it would newly admit, and older or made-up ones
+    /// that it would reject or fail on. They do not fail a rehearsal.
     pub warnings: Vec<String>,
     /// What could not be tried, and why.
     pub gaps: Vec<String>,
@@ -164,13 +172,18 @@ pub struct Rehearsal {
 }
 
 impl Rehearsal {
-    /// Adds the gaps, warnings and outages of the previous steps. All other fields already cover them.
+    /// Adds the gaps, warnings, difference and outages of the previous steps. All other fields already cover them.
     pub fn include(&mut self, previous: Rehearsal) {
         for (texts, mut earlier) in [(&mut self.gaps, previous.gaps), (&mut self.warnings, previous.warnings)]
         {
             earlier.retain(|text| !texts.contains(text));
             texts.extend(earlier);
         }
+        // A step on a node of an earlier release has none, and the counts of the others would seem complete.
+        self.difference = previous.difference.zip(self.difference.take()).map(|(mut earlier, latest)| {
+            earlier.merge(latest);
+            earlier
+        });
         for earlier in previous.outages {
             match self.outages.iter_mut().find(|outage| outage.lost == earlier.lost) {
                 Some(outage) => outage.merge(earlier),
@@ -223,9 +236,11 @@ mod tests {
 
     #[test]
     fn a_step_survives_its_text() {
-        let streams = SampleCursor { tried: 231, last: u64::MAX };
-        let step = RehearsalStep { streams, requests: SampleCursor { tried: 3, last: 7 } };
-        assert_eq!(format!("step={step}").parse(), Ok(RehearsalQuery { step: Some(step) }));
+        for (tried, has_warned) in [(231, false), (231, true), (0, false), (0, true)] {
+            let streams = SampleCursor { tried, last: u64::MAX };
+            let step = RehearsalStep { streams, requests: SampleCursor { tried: 3, last: 7 }, has_warned };
+            assert_eq!(format!("step={step}").parse(), Ok(RehearsalQuery { step: Some(step) }));
+        }
         assert_eq!("step=first".parse(), Ok(RehearsalQuery { step: Some(RehearsalStep::default()) }));
         for query in ["step=", "step=2", "step=1-2.3", "step=18446744073709551615-0.0-0", "stpe=first"] {
             assert!(query.parse::<RehearsalQuery>().is_err(), "{query}");

@@ -36,7 +36,7 @@ pub struct PolicyRoutes {
     pub decisions: Vec<RouteDecision>,
     /// The number of decisions without a `limit`.
     pub total: u64,
-    /// The routes of the policy `rules` that apply to no recorded request.
+    /// The routes of the policy `rules` that apply to no recorded request, and to no part of a merged class.
     pub unmatched_rules: Vec<UnmatchedRule>,
     /// Why requests may be missing, such as a node that has just restarted.
     pub caveats: Vec<String>,
@@ -53,7 +53,7 @@ pub struct RouteDecision {
     pub client: Option<String>,
     /// Whether the class stands for several names or addresses.
     pub merged: bool,
-    /// What the policy decided.
+    /// What the node did.
     pub action: RouteAction,
     /// The status of a rejection.
     pub status: Option<u16>,
@@ -71,6 +71,9 @@ pub struct RouteDecision {
     pub nodes: Vec<u64>,
     /// One of the requests.
     pub example: String,
+    /// For a rejection in a merged class, up to 3 of the names or clients that got it. Others may not have.
+    #[serde(default)]
+    pub rejected: Vec<String>,
 }
 
 string_enum! {
@@ -82,7 +85,7 @@ string_enum! {
         Serve = "serve",
         /// It was forwarded to another node.
         Forward = "forward",
-        /// It was redirected, unless its client cannot follow a redirect or the cluster always forwards.
+        /// It was redirected. A node of release 0.1.6 also says so if it forwarded it instead.
         Redirect = "redirect",
         /// It was not rejected. A node of an older release records nothing more.
         Admit = "admit",
@@ -111,33 +114,34 @@ impl RouteDecision {
             None if self.current => String::new(),
             None => " (before the last activation)".to_owned(),
         };
-        format!("{}{details}{origin}", self.action)
+        let examples = match self.rejected.join(", ").as_str() {
+            "" => String::new(),
+            rejected => format!(", for example {rejected}"),
+        };
+        format!("{}{details}{origin}{examples}", self.action)
     }
 }
 
 impl fmt::Display for RouteDecision {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let requests =
-            describe_requests(&self.operation, &self.name, self.client.as_deref(), self.age_seconds);
-        write!(f, "{requests}: {}", self.outcome())
+        let requests = describe_requests(&self.operation, &self.name, self.client.as_deref());
+        write!(f, "{requests}, last seen {}: {}", last_seen(self.age_seconds), self.outcome())
     }
 }
 
-/// Such as `appends to /billing/ from 10.2.0.0/24, last seen 40 minutes ago`.
-pub fn describe_requests(
-    operation: &str,
-    name: &str,
-    client: Option<&str>,
-    age_seconds: Option<u64>,
-) -> String {
-    let operations = match operation {
+/// Such as `appends to /billing/ from 10.2.0.0/24`.
+pub fn describe_requests(operation: &str, name: &str, client: Option<&str>) -> String {
+    format!("{} {name} from {}", describe_operation(operation), client.unwrap_or("an unknown address"))
+}
+
+/// Such as `appends to`.
+pub fn describe_operation(operation: &str) -> String {
+    match operation {
         "append" => "appends to".to_owned(),
         "tail" => "live reads of".to_owned(),
         "inspect" => "inspections of".to_owned(),
         other => format!("{other}s of"),
-    };
-    let client = client.unwrap_or("an unknown address");
-    format!("{operations} {name} from {client}, last seen {}", last_seen(age_seconds))
+    }
 }
 
 /// Such as `40 minutes ago`. An older release only tells that a request is recent.

@@ -59,6 +59,44 @@ pub struct ShadowReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub skipped: Option<u64>,
+    /// The differences in routing, by class of requests. The most frequent of each client come first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub classes: Option<Vec<ShadowClass>>,
+    /// Since when each of `nodes` has counted. A restart begins a new count.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub since: Option<Vec<ShadowStart>>,
+}
+
+/// One difference on a class of requests.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ShadowClass {
+    /// `create`, `append`, `read`, `tail`, `inspect` or `delete`.
+    pub operation: String,
+    /// A stream name. In a merged class, a segment can end with `*`.
+    pub name: String,
+    /// An address, or in a merged class a network. Null if it is unknown.
+    pub client: Option<String>,
+    /// Its key in `differed`.
+    pub kind: String,
+    /// The active policy's decision.
+    pub decided: String,
+    /// The shadow policy's decision.
+    pub candidate: String,
+    /// Number of decisions.
+    pub count: u64,
+    /// The time since the last.
+    pub age_seconds: u64,
+}
+
+/// When a node began to count.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ShadowStart {
+    /// Node id.
+    pub node: u64,
+    /// The time since then. Null if the node has reported no classes, as in an older release.
+    pub age_seconds: Option<u64>,
 }
 
 /// Compares the shadow policy's decisions with the actual ones.

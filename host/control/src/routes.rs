@@ -4,14 +4,16 @@ use headwater_metadata::{NodeId, View};
 use headwater_node_api::routes::{PolicyRoutes, RouteAction, RouteDecision, UnmatchedRule, rough_duration};
 use headwater_node_peer::PerNode;
 use headwater_policy::rules::RouteCoverage;
-use headwater_policy::{ClassDecision, ClassKey, ClassReport, Policies, RouteVerdict};
+use headwater_policy::{Action, ClassDecision, ClassKey, ClassReport, Policies, RequestClass, RouteVerdict};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A node that has run for less may not have seen a daily job.
 const DAY: Duration = Duration::from_secs(24 * 3600);
+const MAX_REJECTED: usize = 3;
 
 /// The decisions in `reports`, with the routes that made them if the active policy is `rules`.
 pub fn combine(policies: &Policies, view: &View, reports: &PerNode<ClassReport>) -> PolicyRoutes {
@@ -31,10 +33,22 @@ pub fn combine(policies: &Policies, view: &View, reports: &PerNode<ClassReport>)
     for (node, report) in reports {
         let Ok(report) = report else { continue };
         for class in &report.classes {
-            for decision in &class.decisions {
+            let is_merged = class.key.is_merged();
+            if is_merged
+                && let Some(coverage) = &mut coverage
+                && let Some(first) = class.decisions.first()
+            {
+                coverage.add_merged(&class.key, &first.example);
+            }
+
+            // The sampled requests of a merged class are in the counts of its other decisions.
+            for decision in class.decisions.iter().filter(|decision| !is_merged || decision.count > 0) {
                 let mut row = describe(*node, report, &class.key, decision);
                 let line = coverage.as_mut().and_then(|coverage| coverage.add(&decision.example));
                 row.rule_line = line.filter(|_| row.current).map(|line| line as u64);
+                if is_merged && decision.verdict.is_rejection() {
+                    row.rejected = rejected_examples(class, &decision.verdict);
+                }
 
                 let class = (row.name.clone(), row.client.clone(), row.operation.clone());
                 match rows.entry((class, decision.verdict.clone())) {
@@ -52,6 +66,23 @@ pub fn combine(policies: &Policies, view: &View, reports: &PerNode<ClassReport>)
     let unmatched_rules =
         unreached.map(|rule| UnmatchedRule { line: rule.line as u64, path: rule.path }).collect();
     PolicyRoutes { total: decisions.len() as u64, decisions, unmatched_rules, caveats }
+}
+
+/// Keeps the rejections that apply to `name`. That of a merged class may be for another tenant.
+pub fn keep_rejections_of(policies: &Policies, view: &View, name: &str, reports: &mut PerNode<ClassReport>) {
+    let replay = policies.route_replay(view.active_policy().policy, &view.policy_settings().config).ok();
+    let verdict_of = |action: Action| RouteVerdict::of(&action, Arc::clone);
+
+    for (node, report) in reports {
+        let Ok(report) = report else { continue };
+        for class in report.classes.iter_mut().filter(|class| class.key.is_merged()) {
+            class.decisions.retain(|ClassDecision { verdict, example, .. }| {
+                let request = example.with_target(name, example.client());
+                let action = replay.as_ref().and_then(|replay| replay.route(*node, &request, |_| true).ok());
+                example.path() == name || action.map(verdict_of).as_ref() == Some(verdict)
+            });
+        }
+    }
 }
 
 /// Why `reports` may lack some clients, apart from the nodes that were asked and did not respond.
@@ -86,7 +117,7 @@ pub fn caveats(view: &View, reports: &PerNode<ClassReport>) -> Vec<String> {
     }
     if merged > 0 {
         let classes = if merged == 1 { "class has" } else { "classes have" };
-        caveats.push(format!("{merged} {classes} many names or addresses, for which one example stands"));
+        caveats.push(format!("{merged} {classes} many names or addresses, of which only a sample is known"));
     }
     caveats
 }
@@ -124,7 +155,23 @@ fn describe(node: NodeId, report: &ClassReport, key: &ClassKey, decision: &Class
         rule_line: None,
         nodes: vec![node.0],
         example: decision.example.to_string(),
+        rejected: Vec::new(),
     }
+}
+
+/// Names some of the requests of a merged class that got a rejection, each of another tenant or client.
+fn rejected_examples(class: &RequestClass, verdict: &RouteVerdict) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    let mut examples = Vec::new();
+    for ClassDecision { example, .. } in class.decisions.iter().filter(|it| it.verdict == *verdict) {
+        let tenant = class.key.names.first_variable(example.path());
+        let client = example.client().filter(|_| class.key.clients != ClassKey::of(example).clients);
+        if examples.len() < MAX_REJECTED && seen.insert(tenant.ok_or(client)) {
+            let from = client.map(|client| format!(" from {client}")).unwrap_or_default();
+            examples.push(format!("{}{from}", example.path()));
+        }
+    }
+    examples
 }
 
 /// Adds a row of the same class and verdict. The later of the two gives the details.
@@ -134,6 +181,11 @@ fn add(row: &mut RouteDecision, mut other: RouteDecision) {
     }
 
     row.count += other.count;
+    for rejected in other.rejected {
+        if row.rejected.len() < MAX_REJECTED && !row.rejected.contains(&rejected) {
+            row.rejected.push(rejected);
+        }
+    }
     row.nodes.extend(other.nodes);
     row.nodes.sort_unstable();
     row.nodes.dedup();

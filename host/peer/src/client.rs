@@ -15,7 +15,7 @@ use headwater_metadata::{
 };
 use headwater_node_stream::StreamLoad;
 use headwater_node_transport::{PeerError, rpc_method};
-use headwater_policy::{ClassFilter, ClassReport, Failure, Findings};
+use headwater_policy::{ClassFilter, ClassReport, Failure, Findings, ShadowVerdict};
 use headwater_raft::Metadata;
 use http::{Request, Response, StatusCode};
 use serde::de::DeserializeOwned;
@@ -87,6 +87,11 @@ impl PeerClient {
     /// See [`PeerService::findings`].
     pub async fn findings(&self) -> PerNode<(Digest, Findings)> {
         self.broadcast(Rpc::Findings, || self.local.findings()).await
+    }
+
+    /// See [`PeerService::shadow_classes`].
+    pub async fn shadow_classes(&self) -> PerNode<(Digest, ClassReport<ShadowVerdict>)> {
+        self.broadcast(Rpc::ShadowClasses, || self.local.shadow_classes()).await
     }
 
     /// See [`PeerService::policy_failures`].

@@ -40,6 +40,7 @@ const POLICY_FAULTS: &str = "/policy-faults";
 const ENDING: &str = "/ending/";
 const OUTAGE: &str = "/outage";
 const REQUEST_CLASSES: &str = "/request-classes";
+const SHADOW_CLASSES: &str = "/shadow-classes";
 
 /// A node RPC. See [`PeerService`](crate::PeerService) for the responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,6 +103,8 @@ pub(crate) enum Rpc {
     Outage,
     /// Gets the classes of routed requests. Earlier releases reject it, and have `SampledRequests`.
     RequestClasses,
+    /// Gets the classes of the requests on which the shadow policy differs. Earlier releases reject it.
+    ShadowClasses,
 }
 
 impl Rpc {
@@ -146,6 +149,7 @@ impl Rpc {
             POLICY_FAULTS => Some(Rpc::PolicyFaults),
             OUTAGE => Some(Rpc::Outage),
             REQUEST_CLASSES => Some(Rpc::RequestClasses),
+            SHADOW_CLASSES => Some(Rpc::ShadowClasses),
             _ => None,
         }
     }
@@ -180,6 +184,7 @@ impl Rpc {
             Rpc::PolicyFaults => POLICY_FAULTS.to_owned(),
             Rpc::Outage => OUTAGE.to_owned(),
             Rpc::RequestClasses => REQUEST_CLASSES.to_owned(),
+            Rpc::ShadowClasses => SHADOW_CLASSES.to_owned(),
             Rpc::Ending(stream) => format!("{ENDING}{}", stream.0),
         }
     }
@@ -261,6 +266,7 @@ mod tests {
             (Rpc::Ending(StreamId(7)), "/ending/7"),
             (Rpc::Outage, "/outage"),
             (Rpc::RequestClasses, "/request-classes"),
+            (Rpc::ShadowClasses, "/shadow-classes"),
         ] {
             assert_eq!((rpc.path().as_str(), Rpc::parse(path)), (path, Some(rpc)));
         }

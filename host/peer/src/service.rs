@@ -11,7 +11,7 @@ use headwater_env::BoxFuture;
 use headwater_metadata::{CloseReason, Digest, Interest, Position, Session, StreamId, SubscriptionId, Tails};
 use headwater_node_stream::{Flow, FlowKey, StreamLoad};
 use headwater_node_transport::{Service, Transport};
-use headwater_policy::{ClassFilter, ClassReport, Failure, Findings};
+use headwater_policy::{ClassFilter, ClassReport, Failure, Findings, ShadowVerdict};
 use http::{Request, Response, StatusCode};
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +36,8 @@ pub trait PeerService: Send + Sync + 'static {
     fn traffic_history(&self) -> Option<Vec<(Duration, TrafficCounters)>>;
     /// The shadow policy and its results.
     fn findings(&self) -> Option<(Digest, Findings)>;
+    /// The shadow policy, and the classes of the requests on which it differs.
+    fn shadow_classes(&self) -> Option<(Digest, ClassReport<ShadowVerdict>)>;
     /// The running recoveries, with the time since each last advanced. `None` without a session.
     fn recoveries(&self) -> Option<BTreeMap<Session, Duration>>;
     /// Recent failed policy calls.
@@ -100,6 +102,13 @@ async fn serve(
         Rpc::TrafficHistory => response(service.traffic_history()),
         Rpc::Version => response(Some(crate::versions::OWN)),
         Rpc::Findings => response(service.findings()),
+        Rpc::ShadowClasses => {
+            // Acts as release 0dd7ace6.
+            headwater_env::fail_point!("peer.no_shadow_classes", {
+                return unsupported();
+            });
+            response(service.shadow_classes())
+        }
         Rpc::Seen(index) => {
             watermarks.hear(index);
             response(Some(()))

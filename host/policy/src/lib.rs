@@ -12,7 +12,7 @@
 //! - `console.rs`, `decisions.rs`: what a policy prints offline, and the log of recent decisions
 //! - `code/`: bounded compilation and its cache
 //! - `placement.rs`, `routing.rs`, `time_budget.rs`: individual calls and their time limit
-//! - `routing/classes/`: the table of routed requests
+//! - `routing/classes/`: the table and the sample of routed requests
 //! - `context.rs`: the optional interface for traffic, groups and warnings
 //! - `shadow.rs`: evaluates a candidate policy without effect
 //! - `check.rs`, `metering.rs`, `validation.rs`: checks on push
@@ -81,7 +81,7 @@ pub use {
     policies::{LivePlanner, Purpose},
     routing::{
         ClassDecision, ClassFilter, ClassKey, ClassReport, Network, RECENT_REQUESTS, RequestClass,
-        RouteVerdict,
+        RouteVerdict, ShadowVerdict,
     },
     trial::{Decided, Loaded, TrialPlacement},
 };

@@ -294,7 +294,7 @@ impl Policies {
     pub fn judge(&self, is_node: impl Fn(NodeId) -> bool, time: impl Fn() -> bool) {
         if let Some(shadow) = self.shadow.load_full() {
             let stays = || self.shadow.load().as_ref().is_some_and(|now| Arc::ptr_eq(now, &shadow));
-            shadow.judge(is_node, || time() && stays());
+            shadow.judge(self.options.clock.monotonic(), is_node, || time() && stays());
         }
     }
 

@@ -16,10 +16,11 @@ pub use action::Action;
 pub(crate) use action::validate_action;
 pub use active::RouteOutcome;
 pub(crate) use call::call;
-pub(crate) use classes::RequestClasses;
 pub use classes::{
     ClassDecision, ClassFilter, ClassKey, ClassReport, Network, RECENT_REQUESTS, RequestClass, RouteVerdict,
+    ShadowVerdict,
 };
+pub(crate) use classes::{RequestClasses, Routed, ShadowClasses};
 pub(crate) use pool::Pool;
 pub(crate) use recent::RecentFaults;
 pub use replay::RouteReplay;

@@ -9,8 +9,8 @@ use crate::engine::Limits;
 use crate::placement::{self, PlaceInput};
 use crate::program::Program;
 use crate::routing::{
-    Action, Decision, Memory, Operation, Ownership, Pool, RequestData, RequestSource, RouteRequest,
-    validate_action,
+    self, Action, Decision, Memory, Operation, Ownership, Pool, RequestData, RequestSource, RouteRequest,
+    ShadowClasses, validate_action,
 };
 use crossbeam_queue::ArrayQueue;
 use headwater_env::{add, count};
@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 /// Queue capacities. A queued placement retains the state that it was made in.
 const MAX_PLACEMENTS: usize = 256;
@@ -99,6 +100,7 @@ impl Tally {
         };
         let differences = self.differed.entry(kind.to_owned()).or_default();
         differences.count += 1;
+        differences.examples.retain(|earlier| *earlier != example);
         differences.examples.insert(0, example);
         differences.examples.truncate(MAX_EXAMPLES);
     }
@@ -131,6 +133,7 @@ pub(crate) struct Shadow {
     routed: ArrayQueue<Routed>,
     skipped: AtomicU64,
     findings: Mutex<Findings>,
+    pub(crate) classes: ShadowClasses,
 }
 
 impl Shadow {
@@ -140,6 +143,7 @@ impl Shadow {
         here: NodeId,
         placement: Program,
         routing: Program,
+        now: Duration,
     ) -> Shadow {
         Shadow {
             policy,
@@ -152,6 +156,7 @@ impl Shadow {
             routed: ArrayQueue::new(MAX_ROUTES),
             skipped: AtomicU64::new(0),
             findings: Mutex::default(),
+            classes: ShadowClasses::new(now),
         }
     }
 
@@ -208,7 +213,7 @@ impl Shadow {
     }
 
     /// Evaluates the queued decisions while `time` returns true. Blocks.
-    pub(crate) fn judge(&self, is_node: impl Fn(NodeId) -> bool, time: impl Fn() -> bool) {
+    pub(crate) fn judge(&self, now: Duration, is_node: impl Fn(NodeId) -> bool, time: impl Fn() -> bool) {
         // Decisions queued in the meantime wait for the next call.
         for _ in 0..self.placed.len() {
             let Some(placed) = time().then(|| self.placed.pop()).flatten() else { break };
@@ -220,7 +225,7 @@ impl Shadow {
         }
         for _ in 0..self.routed.len() {
             let Some(routed) = time().then(|| self.routed.pop()).flatten() else { break };
-            let verdict = self.route(routed, &is_node);
+            let verdict = self.route(now, routed, &is_node);
             self.findings.lock().routes.take(verdict);
         }
     }
@@ -268,20 +273,33 @@ impl Shadow {
         Ok(Some((kind, Example { asked, decided: format!("node {node}"), candidate })))
     }
 
-    fn route(&self, routed: Routed, is_node: impl Fn(NodeId) -> bool) -> Option<(&'static str, Example)> {
+    fn route(
+        &self,
+        now: Duration,
+        routed: Routed,
+        is_node: impl Fn(NodeId) -> bool,
+    ) -> Option<(&'static str, Example)> {
         let Routed { operation, ownership, action, request: data } = routed;
         let visible = data.as_deref().and_then(|data| self.visible(data));
         let request = visible.as_ref().map(|data| data as &dyn RequestSource);
         let request = RouteRequest { here: self.here, operation, ownership, memory: Memory::Kept, request };
         let result = self.routing.route(&self.counters, request);
-        let (kind, candidate) = match result.map(|result| validate_action(result, self.here, is_node)) {
-            Ok(Ok(result)) => (instead(&action, &result)?, describe_action(&result)),
-            Ok(Err(cause)) => failed(cause),
+        let result = result.map(|result| validate_action(result, self.here, is_node));
+        let (kind, candidate) = match &result {
+            Ok(Ok(result)) => (instead(&action, result)?, describe_action(result)),
+            Ok(Err(cause)) => failed(*cause),
             Err(fault) if self.placement.linked().is_configurable() => {
                 (fault.cause.as_str(), fault.to_string())
             }
             Err(fault) => failed(fault.cause),
         };
+
+        if let Some(request) = data.as_deref() {
+            let routed = routing::Routed { operation, ownership, action: &action, request };
+            let chosen = result.ok().and_then(Result::ok);
+            let outcome = chosen.as_ref().ok_or(candidate.as_str());
+            self.classes.record(now, routed, kind, outcome, self.placement.headers());
+        }
 
         let request = data.map_or_else(|| operation.as_str().to_owned(), |data| data.describe(operation));
         let asked = format!("{request} at node {} ({})", self.here, describe_ownership(ownership));

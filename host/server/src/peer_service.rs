@@ -12,7 +12,7 @@ use headwater_node_peer::{
 };
 use headwater_node_stream::{Flow, FlowKey, StreamLoad, Streams};
 use headwater_node_subscriptions::Subscriptions;
-use headwater_policy::{ClassFilter, ClassReport, Failure, Findings, Policies};
+use headwater_policy::{ClassFilter, ClassReport, Failure, Findings, Policies, ShadowVerdict};
 use headwater_raft::Metadata;
 use headwater_store::internal::Stores;
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,6 +82,10 @@ impl PeerService for LocalService {
 
     fn findings(&self) -> Option<(Digest, Findings)> {
         self.policies.findings()
+    }
+
+    fn shadow_classes(&self) -> Option<(Digest, ClassReport<ShadowVerdict>)> {
+        self.policies.shadow_classes()
     }
 
     fn policy_failures(&self) -> Vec<Failure> {

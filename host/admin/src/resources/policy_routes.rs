@@ -7,8 +7,7 @@ use crate::{AdminState, Problem};
 use headwater_metadata::canonical_name;
 use headwater_node_api::routes::{PolicyRoutes, RouteDecision, RoutesQuery};
 use headwater_node_control::routes;
-use headwater_node_peer::PerNode;
-use headwater_policy::{ClassFilter, ClassReport, RECENT_REQUESTS};
+use headwater_policy::{ClassFilter, RECENT_REQUESTS};
 
 const MAX_REJECTIONS: usize = 20;
 
@@ -27,27 +26,30 @@ pub async fn list(
     Query(query): Query<RoutesQuery>,
 ) -> Result<Json<PolicyRoutes>, Problem> {
     let reports = state.peers.request_classes(&ClassFilter::All).await;
-    let mut routes = combine(&state, reports).await;
+    let policies = state.policies.clone();
+    let view = state.metadata.view();
+    let mut routes = state.env.blocking(move || routes::combine(&policies, &view, &reports)).await;
     routes.decisions.truncate(query.limit.unwrap_or(usize::MAX));
     Ok(Json(routes))
 }
 
-/// The recent rejections in the classes that have this name.
+/// The recent rejections that apply to this name.
 pub async fn rejections_of(state: &AdminState, name: &str) -> Vec<RouteDecision> {
-    let filter = ClassFilter::RejectionsOf(canonical_name(name).into());
-    let reports = state.peers.request_classes(&filter).await;
+    let name = canonical_name(name).into_owned();
+    let mut reports = state.peers.request_classes(&ClassFilter::RejectionsOf(name.clone())).await;
     if reports.values().flatten().all(|report| report.classes.is_empty()) {
         return Vec::new();
     }
 
-    let mut rejections = combine(state, reports).await.decisions;
+    let policies = state.policies.clone();
+    let view = state.metadata.view();
+    let combined = state.env.blocking(move || {
+        routes::keep_rejections_of(&policies, &view, &name, &mut reports);
+        routes::combine(&policies, &view, &reports)
+    });
+
+    let mut rejections = combined.await.decisions;
     rejections.retain(|it| it.age_seconds.is_none_or(|age| age <= RECENT_REQUESTS.as_secs()));
     rejections.truncate(MAX_REJECTIONS);
     rejections
-}
-
-async fn combine(state: &AdminState, reports: PerNode<ClassReport>) -> PolicyRoutes {
-    let policies = state.policies.clone();
-    let view = state.metadata.view();
-    state.env.blocking(move || routes::combine(&policies, &view, &reports)).await
 }

@@ -10,6 +10,7 @@ use crate::policy_status::policy_label;
 use crate::{AdminState, Problem, policy_settings};
 use headwater_metadata::decision::Settings;
 use headwater_metadata::{Digest, Node, NodeId, View};
+use headwater_node_api::difference::RehearsalDifference;
 use headwater_node_api::outages::{Outage, Survive};
 use headwater_node_api::rehearsal::{
     Regression, RegressionKind, Rehearsal, RehearsalQuery, RehearsalRequest, RehearsalStep, SampleCursor,
@@ -55,6 +56,7 @@ impl Scope {
 
 /// Find what a policy would refuse, reject or fail on that works now
 ///
+/// It also reports what the policy would newly admit or send elsewhere.
 /// It is tried on a sample of the streams, recent placements and recent requests. With a slow policy this can take
 /// minutes, so use `step` to follow the progress. The streams are also tried under the loss of each node and zone.
 #[utoipa::path(
@@ -155,8 +157,10 @@ pub async fn step(
 
     let is_clean = streams.regressions.is_empty() && requests.regressions.is_empty();
     let remaining = streams.remaining + requests.remaining;
-    let next_step = RehearsalStep { streams: streams.cursor, requests: requests.cursor };
-    let mut verdict = format!("{} {}", policy_label(&active, policy), summary(&streams, &requests));
+    let has_warned = from.has_warned || !requests.warnings.is_empty();
+    let next_step = RehearsalStep { streams: streams.cursor, requests: requests.cursor, has_warned };
+    let mut verdict =
+        format!("{} {}", policy_label(&active, policy), summary(&streams, &requests, has_warned));
     if let Scope::Policy(Some(survive)) = scope {
         verdict.extend(quorum_warning(&streams.outages, *survive));
     }
@@ -169,6 +173,8 @@ pub async fn step(
         streams: streams.cursor.tried,
         requests: requests.cursor.tried,
         causes: rehearsal::likely_causes(&next, &streams, &requests),
+        difference: matches!(scope, Scope::Policy(_))
+            .then_some(RehearsalDifference { requests: requests.changes, placements: streams.changes }),
         warnings: [policy_settings::warnings(state, policy, &settings.config).await, requests.warnings]
             .concat(),
         lockouts: requests.lockouts,
@@ -284,12 +290,14 @@ async fn compare<T: Send + 'static>(
     task.await?
 }
 
-fn summary(streams: &Findings, requests: &Findings) -> String {
+/// `has_warned` tells whether any step has warned about requests.
+fn summary(streams: &Findings, requests: &Findings, has_warned: bool) -> String {
     let tried = |it: &Findings, noun| match it.cursor.tried {
         1 => format!("1 {noun}"),
         tried => format!("{tried} {noun}s"),
     };
     let remaining = streams.remaining + requests.remaining;
+    let has_requests = requests.cursor.tried > 0;
     let regressions = streams.regressions.iter().chain(&requests.regressions);
     let noun = if streams.is_made_up { "made-up stream" } else { "stream" };
     let streams = tried(streams, noun);
@@ -303,6 +311,14 @@ fn summary(streams: &Findings, requests: &Findings) -> String {
     });
     match Vec::from_iter(effects).join(" and ").as_str() {
         "" if remaining > 0 => format!("was tried on {streams} and {requests}, and {remaining} more remain"),
+        "" if has_warned => {
+            format!(
+                "may change who is admitted (see the warnings), and was tried on {streams} and {requests}"
+            )
+        }
+        "" if !has_requests => {
+            format!("breaks no placement in a sample of {streams}, but was tried on no request")
+        }
         "" => format!("breaks nothing in a sample of {streams} and {requests}"),
         effects => format!("would {effects} in the sample"),
     }

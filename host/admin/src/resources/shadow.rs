@@ -10,9 +10,12 @@ use crate::policy_status::policy_name;
 use crate::{Problem, policy_settings};
 use headwater_metadata::Command;
 use headwater_node_api::shadow::{
-    Difference, Differences, NoShadowPolicy, ShadowPolicy, ShadowReport, ShadowRequest, Tally,
+    Difference, Differences, NoShadowPolicy, ShadowClass, ShadowPolicy, ShadowReport, ShadowRequest,
+    ShadowStart, Tally,
 };
-use headwater_policy::{Example, Findings};
+use headwater_policy::{ClassReport, Example, Findings, ShadowVerdict};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 /// Start evaluating a policy on live decisions without applying its results
 #[utoipa::path(
@@ -66,22 +69,74 @@ pub async fn stop(LocalNode(state): LocalNode) -> Result<Json<NoShadowPolicy>, P
 pub async fn report(LocalNode(state): LocalNode) -> Json<ShadowReport> {
     let view = state.metadata.view();
     let Some(policy) = view.active_policy().shadow else { return Json(ShadowReport::default()) };
+    let (findings, mut classes) = tokio::join!(biased; state.peers.findings(), state.peers.shadow_classes());
+
     let mut total = Findings::default();
-    let mut nodes = Vec::new();
-    for (node, result) in state.peers.findings().await {
-        if let Some((_, findings)) = result.ok().filter(|(digest, _)| *digest == policy) {
-            total.add(findings);
-            nodes.push(node.0);
+    let mut reports = Vec::new();
+    let mut since = Vec::new();
+    for (node, result) in findings {
+        let Some((_, mut findings)) = result.ok().filter(|(digest, _)| *digest == policy) else { continue };
+        let report = classes.remove(&node).and_then(Result::ok).filter(|(digest, _)| *digest == policy);
+        let age = report.as_ref().and_then(|(_, report)| report.recorded_for);
+        since.push(ShadowStart { node: node.0, age_seconds: age.map(|age| age.as_secs()) });
+
+        match report {
+            Some((_, report)) => reports.push(report),
+            // Only the first examples are kept, and this node has nothing else to show.
+            None => std::mem::swap(&mut total, &mut findings),
         }
+        total.add(findings);
     }
+
     Json(ShadowReport {
         digest: Some(policy.to_string()),
         name: Some(policy_name(&view, policy)),
-        nodes: Some(nodes),
+        nodes: Some(since.iter().map(|start| start.node).collect()),
         placements: Some(describe(total.placements)),
         routes: Some(describe(total.routes)),
         skipped: Some(total.skipped),
+        classes: Some(combine_classes(&reports)),
+        since: Some(since),
     })
+}
+
+/// A row for each class and difference. Each client's first row comes before any second one, so that a quiet client is
+/// seen next to a busy one.
+fn combine_classes(reports: &[ClassReport<ShadowVerdict>]) -> Vec<ShadowClass> {
+    let mut totals = BTreeMap::new();
+    for report in reports {
+        for class in &report.classes {
+            for decision in &class.decisions {
+                let key = &class.key;
+                let row =
+                    (key.names.to_string(), key.clients, key.operation.as_str(), decision.verdict.clone());
+                let (count, age) = totals.entry(row).or_insert((0, u64::MAX));
+                *count += decision.count;
+                *age = report.age(decision).unwrap_or_default().as_secs().min(*age);
+            }
+        }
+    }
+
+    let mut totals = Vec::from_iter(totals);
+    totals.sort_by_key(|(_, (count, _))| Reverse(*count));
+
+    let mut rows_by_client = BTreeMap::<_, usize>::new();
+    let mut rows = Vec::new();
+    for ((name, clients, operation, verdict), (count, age_seconds)) in totals {
+        let rank = rows_by_client.entry(clients).or_default();
+        *rank += 1;
+
+        let ShadowVerdict { kind, decided, candidate } = verdict;
+        let operation = operation.to_owned();
+        let client = clients.map(|clients| clients.to_string());
+        rows.push((
+            *rank,
+            ShadowClass { operation, name, client, kind, decided, candidate, count, age_seconds },
+        ));
+    }
+
+    rows.sort_by_key(|(rank, _)| *rank);
+    rows.into_iter().map(|(_, row)| row).collect()
 }
 
 fn describe(tally: headwater_policy::Tally) -> Tally {

@@ -6,7 +6,7 @@ use crate::output::{self, out, print_json, print_table};
 use headwater_node_api::routes::{PolicyRoutes, RouteDecision, last_seen};
 
 /// More would scroll the rejections out of sight.
-const TERMINAL_ROWS: usize = 40;
+pub(super) const TERMINAL_ROWS: usize = 40;
 
 pub async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     let is_cut = output::is_terminal() && !as_json;

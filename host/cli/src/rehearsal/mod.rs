@@ -71,6 +71,7 @@ pub async fn run(
             response["passed"] = rehearsal.passed.into();
             response["gaps"] = rehearsal.gaps.clone().into();
             response["warnings"] = rehearsal.warnings.clone().into();
+            response["difference"] = json!(rehearsal.difference);
             response["outages"] = json!(rehearsal.outages);
             response["scenario"] = json!(rehearsal.scenario);
             return Ok(Attempt::Done(response, Box::new(rehearsal)));
@@ -122,6 +123,12 @@ pub fn render(rehearsal: &Rehearsal) -> String {
     lines.extend(lockouts.iter().map(|lockout| format!("  {lockout}")));
     let examples = regressions.iter().flat_map(|regression| &regression.examples);
     lines.extend(examples.map(|example| format!("  {}: {}", example.input, example.reason)));
+    if let Some(difference) = &rehearsal.difference {
+        for (label, changes) in [("requests", &difference.requests), ("placements", &difference.placements)] {
+            lines.push(format!("  {label}: {changes}"));
+            lines.extend(changes.details.iter().map(|detail| format!("    {detail}")));
+        }
+    }
     lines.extend(outages::table(&rehearsal.outages));
     // Otherwise the examples above already have the stranded streams.
     if regressions.iter().all(|regression| regression.kind != RegressionKind::Stranded) {

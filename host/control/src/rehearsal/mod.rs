@@ -1,16 +1,20 @@
-//! Finds what a policy would refuse, reject or fail on that works under the active one, and what outages would
-//! do under it.
+//! Finds the decisions that a policy would change, above all what it would refuse, reject or fail on that works
+//! under the active one, and what outages would do under it.
 //!
 //! The functions block, and their cost does not depend on the number of streams. Each call is one step, which
 //! takes a new sample and continues in it from a cursor.
 
 mod causes;
+mod groups;
 mod layout;
-mod lockouts;
+mod made_up;
+mod moves;
 mod node_change;
 mod outages;
 mod placements;
+mod recorded;
 mod requests;
+mod router;
 mod sample;
 mod situation;
 
@@ -21,6 +25,7 @@ pub use placements::placements;
 pub use requests::requests;
 
 use headwater_metadata::decision::Decision;
+use headwater_node_api::difference::DecisionChanges;
 use headwater_node_api::outages::Outage;
 use headwater_node_api::rehearsal::{Regression, RegressionExample, RegressionKind, SampleCursor};
 use std::collections::BTreeSet;
@@ -38,11 +43,13 @@ pub struct Findings {
     pub remaining: u64,
     /// Those that would stop working.
     pub regressions: Vec<Regression>,
+    /// How the decisions of this step would change.
+    pub changes: DecisionChanges,
     /// What was not tried.
     pub gaps: Vec<String>,
     /// Whose recent requests would be rejected.
     pub lockouts: Vec<String>,
-    /// The older requests that would stop working.
+    /// The older and the made-up requests that would stop working, and those that would start to.
     pub warnings: Vec<String>,
     /// Why the nodes may not know all clients.
     pub caveats: Vec<String>,

@@ -1,11 +1,13 @@
 //! Places a sample of streams with both policies, and under outages.
 
+use super::moves::Moves;
 use super::outages::{OutageOptions, Outages, is_unchanged};
 use super::sample::{self, Case};
 use super::situation::{Participants, SITUATIONS, Situation};
 use super::{Findings, Harm, hash};
 use headwater_metadata::decision::{Decision, Trigger};
 use headwater_metadata::{NodeId, Placement, Stream, View};
+use headwater_node_api::difference::DecisionChanges;
 use headwater_node_api::rehearsal::{RegressionKind, SampleCursor};
 use headwater_policy::{Planner, Policies};
 use std::sync::Arc;
@@ -36,24 +38,61 @@ pub fn placements(
     }
 
     let compares = options.drain.is_none() && !is_unchanged(active, next);
+    let mut moves = Moves::default();
     findings.try_each(cases, name, has_time, |findings, case| {
         let proposer = case.proposer.unwrap_or(nodes[findings.cursor.tried as usize % nodes.len()].id);
         let outage = outages.try_stream(&case, proposer);
-        if compares
-            && let Some((situation, decision)) = regression(&planner, active, next, &case.stream, proposer)
-        {
+        let regression =
+            compares.then(|| regression(&planner, active, next, &case.stream, proposer)).flatten();
+
+        if regression.as_ref().is_some_and(|(_, decision)| decision.node.is_none()) {
+            findings.changes.newly_rejected += 1;
+        } else if compares {
+            let nodes = [active, next].map(|view| first_node(&planner, view, &case.stream, proposer));
+            count_change(&mut findings.changes, &mut moves, &case.stream.name, nodes);
+        } else {
+            findings.changes.unchanged += 1;
+        }
+
+        if let Some((situation, decision)) = regression {
             add_regression(findings, &case, situation, &decision);
         } else if let Some((lost, decision)) = outage {
             add_outage(findings, next, &case, &lost, &decision);
         }
     });
 
+    findings.changes.details = moves.lines();
     let (outages, scenario) = outages.finish();
     Findings { outages, scenario, ..findings }
 }
 
 fn name(case: &Case) -> Arc<str> {
     case.stream.name.clone()
+}
+
+/// Where the policy of `view` places a new stream like this one. `None` is a refusal.
+fn first_node(placement: &dyn Placement, view: &View, stream: &Stream, proposer: NodeId) -> Option<NodeId> {
+    let [first_use, ..] = SITUATIONS;
+    first_use.decide(view, placement, &Participants { stream, owner: proposer, receiver: proposer })?.node
+}
+
+fn count_change(
+    changes: &mut DecisionChanges,
+    moves: &mut Moves,
+    name: &str,
+    [now, next]: [Option<NodeId>; 2],
+) {
+    let Some(node) = next.filter(|_| next != now) else {
+        changes.unchanged += 1;
+        return;
+    };
+
+    if now.is_some() {
+        changes.sent_elsewhere += 1;
+    } else {
+        changes.newly_admitted += 1;
+    }
+    moves.add(name, now, node);
 }
 
 fn add_regression(findings: &mut Findings, case: &Case, situation: Situation, decision: &Decision) {

@@ -1,37 +1,34 @@
-//! Routes an example of each class of requests with both policies, in every state of its stream.
+//! Routes the recorded and the made-up requests with both policies, and reports the difference.
 
-use super::lockouts::Lockouts;
-use super::{Findings, Harm};
+use super::Findings;
+use super::groups::{Effect, Groups};
+use super::made_up::{self, MadeUp, Suspicion};
+use super::outages::is_unchanged;
+use super::recorded::{self, Recorded};
+use super::router::{Change, Router, Routers, Worse};
 use crate::routes;
-use headwater_metadata::decision::OnFailure;
-use headwater_metadata::{Digest, NodeId, View};
+use headwater_metadata::View;
 use headwater_node_api::rehearsal::{RegressionKind, SampleCursor};
 use headwater_node_peer::PerNode;
-use headwater_policy::{
-    Action, ClassKey, ClassReport, NotReady, Ownership, Policies, RouteReplay, SampledRequest,
-};
-use std::collections::BTreeSet;
-use std::time::Duration;
+use headwater_policy::{ClassKey, ClassReport, NotReady, Policies, SampledRequest};
+use std::hash::Hash;
 
-/// How many requests with a header are searched for one that needs it.
-const MAX_SEARCHED: usize = 64;
-/// Stands for the value of a header that was not recorded.
-const MADE_UP_VALUE: &str = "example";
-
-/// The last request of a class that a node admitted.
-struct Admitted<'a> {
-    node: NodeId,
-    class: &'a ClassKey,
-    request: &'a SampledRequest,
-    age: Option<Duration>,
-    is_recent: bool,
+enum Item<'a> {
+    Recorded(Recorded<'a>),
+    MadeUp(MadeUp<'a>),
 }
 
-/// What a policy does to a request, if it does not route it.
-struct Problem {
-    harm: Harm,
-    kind: RegressionKind,
-    reason: String,
+/// The changes that one step has found.
+#[derive(Default)]
+struct Report<'a> {
+    /// These fail the rehearsal.
+    lockouts: Groups,
+    older: Groups,
+    admitted: Groups,
+    details: Groups,
+    /// The recorded requests that would stop or start working.
+    confirmed: Vec<(Effect, &'a SampledRequest)>,
+    suspicions: Vec<Suspicion<'a>>,
 }
 
 /// Compares the policy of `next` with that of `active` while `has_time` returns true.
@@ -44,196 +41,120 @@ pub fn requests(
     has_time: &dyn Fn() -> bool,
 ) -> Result<Findings, NotReady> {
     let mut findings = Findings::starting_at(from);
-    if next.active_policy().policy == Digest::BUILTIN {
-        return Ok(findings);
-    }
+    let Some(any_node) = reports.keys().next().copied() else { return Ok(findings) };
 
     // Without a policy that runs, the native rule admits everything.
-    let active = Router::of(policies, active).ok();
-    let next = Router::of(policies, next)?;
+    let routers = Routers {
+        active: Router::of(policies, active).unwrap_or_else(|_| Router::native(active)),
+        next: Router::of(policies, next)?,
+    };
 
-    let mut admitted = admitted_requests(reports, &mut findings.gaps);
-    handle_unknown_headers(&next, &mut admitted, &mut findings.gaps);
-    // A policy that sees no request cannot lock out a client.
-    if next.replay.reads_requests() && !reports.is_empty() {
-        findings.caveats = routes::caveats(next.view, reports);
+    let mut recorded = recorded::requests(reports, &mut findings.gaps);
+    recorded::handle_unknown_headers(&routers.next, &mut recorded, &mut findings.gaps);
+    // Policies that see no request treat all clients alike.
+    if routers.next.reads_requests() || routers.active.reads_requests() {
+        findings.caveats = routes::caveats(next, reports);
     }
 
-    let mut recent = Lockouts::default();
-    let mut older = Lockouts::default();
-    let key = |it: &Admitted<'_>| (it.node.0, it.class.clone());
-    findings.try_each(admitted, key, has_time, |findings, admitted| {
-        let Admitted { node, class, request, age, is_recent } = admitted;
-        let Some((variant, remark, problem)) = find_regression(active.as_ref(), &next, node, request) else {
-            return;
-        };
+    let compares = !is_unchanged(active, next);
+    let scopes = |view| if compares { made_up::scopes(policies, view) } else { Vec::new() };
+    let [active_scopes, next_scopes] = [active, next].map(scopes);
+    let made_up = made_up::requests(&active_scopes, &next_scopes, &recorded, any_node, &mut findings.gaps);
 
-        let is_rejection = problem.kind == RegressionKind::Rejected;
-        if !is_recent {
-            older.add(if is_rejection { "rejects" } else { "fails on" }, class, age, &problem.reason);
-            return;
+    let items = recorded.into_iter().map(Item::Recorded).chain(made_up.into_iter().map(Item::MadeUp));
+    let mut report = Report::default();
+    findings.try_each(items.collect(), Item::key, has_time, |findings, item| match item {
+        Item::Recorded(recorded) if compares => report.try_recorded(&routers, recorded, findings),
+        Item::Recorded(_) => findings.changes.unchanged += 1,
+        Item::MadeUp(made_up) => {
+            // A verdict counts only real requests.
+            findings.cursor.tried -= 1;
+            report.try_made_up(&routers, made_up);
         }
-        if is_rejection {
-            recent.add("rejects", class, age, &problem.reason);
-        }
-        findings.unknown_headers.extend(next.suspect_headers(node, &variant, &problem));
-        findings.add(problem.kind, format!("{request}{remark}"), problem.reason);
     });
 
-    findings.lockouts = recent.lines();
-    findings.warnings = older.lines().iter().map(|line| format!("the policy {line}")).collect();
+    report.finish(&mut findings);
     Ok(findings)
 }
 
-fn admitted_requests<'a>(reports: &'a PerNode<ClassReport>, gaps: &mut Vec<String>) -> Vec<Admitted<'a>> {
-    let mut admitted = Vec::new();
-    for (node, report) in reports {
-        let report = match report {
-            Ok(report) => report,
-            Err(error) => {
-                gaps.push(format!("the requests of node {node} are missing: {error}"));
-                continue;
+impl Item<'_> {
+    fn key(&self) -> impl Hash + use<> {
+        match self {
+            Item::Recorded(it) => {
+                (Some(it.node.0), ClassKey::of(it.request), it.rejection().map(ToString::to_string))
             }
+            Item::MadeUp(it) => {
+                (None, ClassKey::of(&it.request), it.verdict.is_rejection().then(String::new))
+            }
+        }
+    }
+}
+
+impl<'a> Report<'a> {
+    fn try_recorded(&mut self, routers: &Routers<'_>, recorded: Recorded<'a>, findings: &mut Findings) {
+        let (change, worse) = routers.compare(recorded.node, recorded.request, recorded.verdict);
+        let changes = &mut findings.changes;
+        match change {
+            Change::Rejected(reason) => {
+                changes.newly_rejected += 1;
+                if worse.is_none() {
+                    self.details.add(Effect::RejectsAgain, &recorded, &reason);
+                }
+            }
+            Change::Admitted(reason) => {
+                changes.newly_admitted += 1;
+                self.admitted.add(Effect::Admits, &recorded, &reason);
+                self.confirmed.push((Effect::Admits, recorded.request));
+            }
+            Change::SentElsewhere(way) => {
+                changes.sent_elsewhere += 1;
+                self.details.add(Effect::SendsElsewhere(way), &recorded, "");
+            }
+            Change::RejectedDifferently(reasons) => {
+                changes.rejected_differently += 1;
+                self.details.add(Effect::RejectsDifferently, &recorded, &reasons);
+            }
+            Change::None => changes.unchanged += 1,
+        }
+
+        let Some(worse) = worse else { return };
+        let effect = effect_of(&worse);
+        self.confirmed.push((effect.clone(), recorded.request));
+        if !recorded.is_recent {
+            self.older.add(effect, &recorded, &worse.problem.reason);
+            return;
+        }
+
+        if effect == Effect::Rejects {
+            self.lockouts.add(effect, &recorded, &worse.problem.reason);
+        }
+        findings.unknown_headers.extend(routers.next.suspect_headers(recorded.node, &worse));
+        findings.add(
+            worse.problem.kind,
+            format!("{}{}", recorded.request, worse.remark),
+            worse.problem.reason,
+        );
+    }
+
+    fn try_made_up(&mut self, routers: &Routers<'_>, made_up: MadeUp<'a>) {
+        let (effect, reason) = match routers.compare(made_up.node, &made_up.request, &made_up.verdict) {
+            (_, Some(worse)) => (effect_of(&worse), worse.problem.reason),
+            (Change::Admitted(reason), None) => (Effect::Admits, reason),
+            _ => return,
         };
-
-        for class in &report.classes {
-            admitted.extend(class.last_admitted().map(|decision| Admitted {
-                node: *node,
-                class: &class.key,
-                request: &decision.example,
-                age: report.age(decision),
-                is_recent: report.is_recent(decision),
-            }));
-        }
+        self.suspicions.push(Suspicion { effect, made_up, reason });
     }
-    admitted
-}
 
-/// Reports each header that the policy reads and that a request was recorded without.
-fn handle_unknown_headers(next: &Router<'_>, admitted: &mut Vec<Admitted<'_>>, gaps: &mut Vec<String>) {
-    let unknown = BTreeSet::from_iter(admitted.iter().flat_map(|it| next.replay.unknown_headers(it.request)));
-    for header in unknown {
-        // Otherwise, requests from before a policy was shadowed would fail its check for another hour.
-        let is_needed = next.needs_header(header, admitted);
-        if is_needed {
-            admitted.retain(|it| !next.replay.unknown_headers(it.request).contains(header));
-        }
+    fn finish(self, findings: &mut Findings) {
+        findings.lockouts = self.lockouts.lines("breaks");
+        findings.changes.details = self.details.lines("changes");
 
-        let treatment = if is_needed { "left out" } else { "tried without it" };
-        gaps.push(format!(
-            "requests that were sampled without the header {header} were {treatment}: it is recorded only while \
-             the active or the shadow policy reads it"
-        ));
+        let suspected = made_up::lines(self.suspicions, &self.confirmed);
+        let warnings = [self.older.lines("breaks"), self.admitted.lines("admits"), suspected].concat();
+        findings.warnings = warnings.iter().map(|line| format!("the policy {line}")).collect();
     }
 }
 
-/// The request in the first state in which `next` does worse than `active`, with the remark on that state.
-fn find_regression(
-    active: Option<&Router<'_>>,
-    next: &Router<'_>,
-    node: NodeId,
-    request: &SampledRequest,
-) -> Option<(SampledRequest, &'static str, Problem)> {
-    // A header that only the active policy misses must not excuse the new one.
-    let unknown = next.replay.unknown_headers(request);
-    let comparable = active.filter(|it| it.replay.unknown_headers(request).is_subset(&unknown));
-
-    let states = states(node, other_nodes(next.view, node));
-    let variants = states.into_iter().map(|(state, remark)| (request.in_state(state), remark));
-    for (variant, remark) in [(request.clone(), "")].into_iter().chain(variants) {
-        let Some(problem) = next.problem(node, &variant) else { continue };
-        let before = comparable.and_then(|router| router.problem(node, &variant));
-        if before.is_none_or(|before| problem.harm > before.harm) {
-            return Some((variant, remark, problem));
-        }
-    }
-    None
-}
-
-/// Every state that the stream of a request to `here` can have, with the remark that follows the request in a report.
-fn states(here: NodeId, [other, third]: [NodeId; 2]) -> [(Ownership, &'static str); 11] {
-    [
-        (Ownership::Unregistered, " (if its stream is unregistered)"),
-        (Ownership::Unplaced, " (if its stream is unplaced)"),
-        (Ownership::Placed(here), " (if its stream is placed on that node)"),
-        (Ownership::Placed(other), " (if its stream is placed on another node)"),
-        (Ownership::Opened(here), " (if its stream is opened by that node)"),
-        (Ownership::Opened(other), " (if its stream is opened by another node)"),
-        (Ownership::Closed(here), " (if its stream is closed by that node)"),
-        (Ownership::Closed(other), " (if its stream is closed by another node)"),
-        (Ownership::Transferring { source: here, target: other }, " (if its stream is transferring away)"),
-        (
-            Ownership::Transferring { source: other, target: here },
-            " (if its stream is transferring to that node)",
-        ),
-        (
-            Ownership::Transferring { source: other, target: third },
-            " (if its stream is transferring elsewhere)",
-        ),
-    ]
-}
-
-/// Two nodes other than `here`. In a small cluster, unused ids stand for the nodes that will join it.
-fn other_nodes(view: &View, here: NodeId) -> [NodeId; 2] {
-    let registered = view.registered_nodes().map(|node| node.id);
-    let unused = (1..u64::MAX).map(NodeId).filter(|id| view.node(*id).is_none());
-    let mut others = registered.chain(unused).filter(|id| *id != here);
-    std::array::from_fn(|_| others.next().expect("most ids are unused"))
-}
-
-/// The active policy of a view.
-struct Router<'a> {
-    view: &'a View,
-    replay: RouteReplay,
-}
-
-impl<'a> Router<'a> {
-    fn of(policies: &Policies, view: &'a View) -> Result<Router<'a>, NotReady> {
-        let replay = policies.route_replay(view.active_policy().policy, &view.policy_settings().config)?;
-        Ok(Router { view, replay })
-    }
-
-    /// Whether a client has sent `header` in a request that works only with it.
-    fn needs_header(&self, header: &str, admitted: &[Admitted<'_>]) -> bool {
-        let pairs =
-            admitted.iter().filter_map(|it| Some((it.node, it.request, it.request.without_header(header)?)));
-        pairs.take(MAX_SEARCHED).any(|(node, with, without)| {
-            self.problem(node, &without).is_some() && self.problem(node, with).is_none()
-        })
-    }
-
-    /// The headers that were not recorded with a request, and may be the cause of its problem.
-    fn suspect_headers(&self, here: NodeId, request: &SampledRequest, problem: &Problem) -> Vec<String> {
-        let mut suspects = Vec::new();
-        for header in self.replay.unknown_headers(request) {
-            // A reason may end with the headers that the policy has seen.
-            let with_header = self.problem(here, &request.with_header(header, MADE_UP_VALUE));
-            let persists = with_header.is_some_and(|it| it.reason.starts_with(&problem.reason));
-            if !persists || problem.reason.to_lowercase().contains(header) {
-                suspects.push(header.to_owned());
-            }
-        }
-        suspects
-    }
-
-    fn problem(&self, here: NodeId, request: &SampledRequest) -> Option<Problem> {
-        let fails_closed =
-            self.replay.reads_requests() && self.view.policy_settings().on_failure == OnFailure::Refuse;
-        // The owner may have left since, or be made up.
-        let is_node =
-            |node| self.view.node(node).is_some() || self.view.is_removed(node) || request.names_node(node);
-        match self.replay.route(here, request, is_node) {
-            Ok(Action::Reject(status, reason)) => Some(Problem {
-                harm: Harm::Error,
-                kind: RegressionKind::Rejected,
-                reason: format!("{status} {reason}"),
-            }),
-            Ok(_) => None,
-            Err(message) => {
-                let harm = if fails_closed { Harm::Error } else { Harm::Fallback };
-                let reason = format!("the policy failed: {message}");
-                Some(Problem { harm, kind: RegressionKind::RouteFailed, reason })
-            }
-        }
-    }
+fn effect_of(worse: &Worse) -> Effect {
+    if worse.problem.kind == RegressionKind::Rejected { Effect::Rejects } else { Effect::FailsOn }
 }

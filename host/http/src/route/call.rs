@@ -5,7 +5,7 @@ use super::validate::{self, Route};
 use crate::error::{Problem, RETRY_AFTER};
 use headwater_env::{Backoff, count};
 use headwater_metadata::{Effective, View, canonical_name};
-use headwater_policy::{Action, Operation, Ownership, RouteRequest};
+use headwater_policy::{Action, Decision, Operation, Ownership, RouteRequest};
 use http::Method;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +38,7 @@ impl PolicyInput<'_> {
         }
     }
 
-    /// Routes the request. Fails if the policy rejects it.
+    /// Routes the request. Fails if the policy rejects it. Otherwise, the caller records what it does with it.
     pub(super) fn route(
         &self,
         view: &View,
@@ -54,12 +54,19 @@ impl PolicyInput<'_> {
         if route.overruled {
             count(&self.shared.counters.overruled);
         }
-        policies.routed_request(operation, ownership, &route.action, Some(self));
-
-        match &route.action {
-            Action::Reject(status, reason) => Err(Problem::rejected(*status, reason)),
-            _ => Ok(route),
+        if let Action::Reject(status, reason) = &route.action {
+            policies.routed_request(operation, ownership, &route.action, Some(self));
+            return Err(Problem::rejected(*status, reason));
         }
+
+        policies.shadow_request(operation, ownership, &route.action, Some(self));
+        Ok(route)
+    }
+
+    /// Records what this node does with a request. That may differ from its route, because not every request can be
+    /// redirected.
+    pub(super) fn record(&self, operation: Operation, route: &Route, done: &Action) {
+        self.shared.policies.record_request(operation, route.ownership, done, self);
     }
 
     /// A fork exposes the data of its source, so the policy must not reject a read of the source.
@@ -96,7 +103,8 @@ impl PolicyInput<'_> {
 
     fn admit(&self, view: &View, operation: Operation, ownership: Ownership) -> Result<(), Problem> {
         if self.shared.policies.routes_by_request() {
-            self.route(view, operation, ownership)?;
+            let route = self.route(view, operation, ownership)?;
+            self.record(operation, &route, &Action::Route(Decision::Here));
         }
         Ok(())
     }

@@ -32,7 +32,7 @@ use crate::target::Target;
 use headwater_env::{boxed, count};
 use headwater_metadata::{Digest, Effective, NodeId, Stream, View};
 use headwater_node_stream::{has_to_be_placed, may_revive, stands_in};
-use headwater_policy::{Decision, Ownership};
+use headwater_policy::{Action, Decision, Ownership};
 use http::{HeaderValue, Response, request};
 use std::sync::Arc;
 use std::time::Duration;
@@ -113,6 +113,7 @@ impl Router<'_> {
                 }
                 Step::Send(node) => return boxed(|| self.send(*seen, route, id, node)).await,
                 Step::Serve => {
+                    self.input.record(facts.operation, &route, &Action::Route(Decision::Here));
                     let owner = match self.serve(facts.needs_placement, target.as_ref()).await {
                         Ok(response) => return self.release(Ok(response), target.as_ref()).await,
                         Err(Failure::Problem(problem)) => {

@@ -55,6 +55,7 @@ impl Router<'_> {
         let is_safe = !self.is_unsafe_to_redirect(&view);
         let target = spelling::redirect_target(&view, &self.head.uri);
         let Some((address, target)) = address.zip(target).filter(|_| is_safe) else {
+            self.input.record(self.request.operation, &route, &Action::Route(Decision::Forward(owner)));
             let is_live = self.request.operation == Operation::Tail;
             if is_live {
                 self.admit_reader()?;
@@ -76,6 +77,7 @@ impl Router<'_> {
             return Ok(response);
         };
 
+        self.input.record(self.request.operation, &route, &route.action);
         count(&counters.redirects);
         self.observation.handling = Handling::Redirected;
         self.count_sent(stream, owner, length);

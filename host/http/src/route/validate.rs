@@ -14,6 +14,8 @@ use headwater_policy::{Action, Decision, Memory, Operation, Ownership, RouteOutc
 pub struct Route {
     /// What to do with the request.
     pub action: Action,
+    /// The state of the stream that it was made for.
+    pub ownership: Ownership,
     /// The policy that decided, or `None` for the native rule.
     pub policy: Option<Digest>,
     /// The policy's decision was invalid.
@@ -54,7 +56,7 @@ pub fn route(here: NodeId, ownership: Ownership, decide: impl Fn(Memory, NodeId)
 
     let action = if stands { outcome.action } else { Action::Route(native_route(here, ownership)) };
     let policy = outcome.policy.filter(|_| stands && outcome.fallback.is_none());
-    Route { action, policy, overruled: !stands }
+    Route { action, ownership, policy, overruled: !stands }
 }
 
 /// The one node that can serve the stream now, if there is just one.

@@ -2,7 +2,7 @@
 
 use super::{NotReady, Policies, PolicyEntry};
 use crate::engine::Limits;
-use crate::routing::{ClassFilter, ClassReport, Pool, RecentFaults, RouteReplay};
+use crate::routing::{ClassFilter, ClassReport, Pool, RecentFaults, RouteReplay, ShadowVerdict};
 use crate::shadow::Shadow;
 use headwater_metadata::decision::{Config, Settings};
 use headwater_metadata::{Digest, NodeId, State};
@@ -75,7 +75,9 @@ impl Policies {
             let (compiled, prepared) = entry.configure(config)?;
             let placement = compiled.placement.with(prepared.clone());
             let routing = compiled.routing.with(prepared);
-            self.shadow.store(Some(Arc::new(Shadow::new(digest, config.clone(), here, placement, routing))));
+            let now = self.options.clock.monotonic();
+            let shadow = Shadow::new(digest, config.clone(), here, placement, routing, now);
+            self.shadow.store(Some(Arc::new(shadow)));
         }
         Ok(())
     }
@@ -83,6 +85,12 @@ impl Policies {
     /// The classes of the requests that this node has routed.
     pub fn request_classes(&self, filter: &ClassFilter) -> ClassReport {
         self.requests.report(self.options.clock.monotonic(), filter)
+    }
+
+    /// The shadow policy on this node, and the classes of the requests on which it differs.
+    pub fn shadow_classes(&self) -> Option<(Digest, ClassReport<ShadowVerdict>)> {
+        let now = self.options.clock.monotonic();
+        self.shadow.load().as_ref().map(|shadow| (shadow.policy, shadow.classes.report(now)))
     }
 
     /// Prepares to route sampled requests with a compiled policy. Blocks unless the configuration is cached.

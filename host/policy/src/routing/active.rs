@@ -49,9 +49,33 @@ impl Policies {
             count(&self.counters.rejections);
         }
         if let Some(request) = request {
-            let routed = Routed { operation, ownership, action, request };
-            self.requests.record(self.options.clock.monotonic(), routed, || self.headers_in_use());
+            self.record_request(operation, ownership, action, request);
         }
+        self.shadow_request(operation, ownership, action, request);
+    }
+
+    /// Records what the node has done with a request in the request's class.
+    #[doc(hidden)]
+    pub fn record_request(
+        &self,
+        operation: Operation,
+        ownership: Ownership,
+        action: &Action,
+        request: &dyn RequestSource,
+    ) {
+        let routed = Routed { operation, ownership, action, request };
+        self.requests.record(self.options.clock.monotonic(), routed, || self.headers_in_use());
+    }
+
+    /// Reports the active policy's action for a request to the shadow policy.
+    #[doc(hidden)]
+    pub fn shadow_request(
+        &self,
+        operation: Operation,
+        ownership: Ownership,
+        action: &Action,
+        request: Option<&dyn RequestSource>,
+    ) {
         if let Some(shadow) = self.shadow.load().as_ref() {
             shadow.routed(operation, ownership, action, request);
         }

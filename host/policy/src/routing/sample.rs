@@ -4,6 +4,7 @@ use super::request::header_bytes;
 use super::{Operation, Ownership, RequestData, RequestSource};
 use headwater_metadata::NodeId;
 use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 /// A longer name is recorded by its start.
@@ -52,9 +53,38 @@ impl SampledRequest {
         SampledRequest { operation, ownership, data, known_headers }
     }
 
+    /// A request for a stream that does not exist, without a host or headers.
+    pub(crate) fn made_up(operation: Operation, name: &str, client: Option<IpAddr>) -> SampledRequest {
+        let data = RequestData { path: name.to_owned(), client, ..RequestData::default() };
+        SampledRequest { operation, ownership: Ownership::Unregistered, data, known_headers: Vec::new() }
+    }
+
+    /// What it does to its stream.
+    pub fn operation(&self) -> Operation {
+        self.operation
+    }
+
+    /// The state of its stream.
+    pub fn ownership(&self) -> Ownership {
+        self.ownership
+    }
+
+    /// The client's address, if it is known.
+    pub fn client(&self) -> Option<IpAddr> {
+        self.data.client()
+    }
+
     /// The stream name.
     pub fn path(&self) -> &str {
         &self.data.path
+    }
+
+    /// A copy for this stream and from this client.
+    pub fn with_target(&self, name: &str, client: Option<IpAddr>) -> SampledRequest {
+        let mut copy = self.clone();
+        copy.data.path = name.to_owned();
+        copy.data.client = client;
+        copy
     }
 
     /// A copy without the header `name`, if the request has it.

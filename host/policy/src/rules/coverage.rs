@@ -1,8 +1,8 @@
 //! Finds the rules that no case of the scenarios reaches, or no recorded request.
 
-use super::{RouteProbe, Rule, Rules, probe};
+use super::{RouteProbe, RouteScope, Rule, Rules, probe};
 use crate::check::CheckError;
-use crate::routing::SampledRequest;
+use crate::routing::{ClassKey, SampledRequest};
 use crate::scenario::Suite;
 use crate::trial::Trial;
 use headwater_metadata::decision::Config;
@@ -49,6 +49,7 @@ pub fn unreached_rules(
 /// Tells which route applies to each of some requests, and which routes apply to none.
 pub struct RouteCoverage {
     routes: Vec<Rule>,
+    scopes: Vec<Vec<RouteScope>>,
     probe: RouteProbe,
     reached: BTreeSet<usize>,
 }
@@ -62,7 +63,8 @@ impl RouteCoverage {
         }
 
         let probe = RouteProbe::new(policy, &routes)?;
-        Ok(Some(RouteCoverage { routes, probe, reached: BTreeSet::new() }))
+        let scopes = routes.iter().map(RouteScope::of).collect();
+        Ok(Some(RouteCoverage { routes, scopes, probe, reached: BTreeSet::new() }))
     }
 
     /// Counts a request, and returns the line of the route that applies to it.
@@ -70,6 +72,15 @@ impl RouteCoverage {
         let index = self.probe.find(request.operation, &request.data)?;
         self.reached.insert(index);
         Some(self.routes.get(index)?.line)
+    }
+
+    /// Counts a merged class for every route that may have applied to a part of it.
+    pub fn add_merged(&mut self, class: &ClassKey, example: &SampledRequest) {
+        for (index, scopes) in self.scopes.iter().enumerate() {
+            if !self.reached.contains(&index) && scopes.iter().any(|it| it.within(class, example).is_some()) {
+                self.reached.insert(index);
+            }
+        }
     }
 
     /// The routes that applied to no request, in the order of the file.

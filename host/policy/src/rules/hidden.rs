@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 
-const OPERATIONS: [Operation; 6] = [
+pub(super) const OPERATIONS: [Operation; 6] = [
     Operation::Create,
     Operation::Append,
     Operation::Read,
@@ -20,7 +20,7 @@ const OPERATIONS: [Operation; 6] = [
     Operation::Delete,
 ];
 
-type Network = RangeInclusive<IpAddr>;
+pub(super) type Network = RangeInclusive<IpAddr>;
 
 /// A warning for each route of `config` that never applies. Empty unless `policy` is `rules`.
 pub fn hidden_routes(policy: &Trial, config: &Config) -> Vec<String> {
@@ -93,7 +93,7 @@ fn networks_of(route: &Rule) -> Vec<Network> {
     route.values("clients").into_iter().filter_map(parse_network).collect()
 }
 
-fn parse_network(text: &str) -> Option<Network> {
+pub(super) fn parse_network(text: &str) -> Option<Network> {
     let (address, length) = text.split_once('/').unwrap_or((text, "128"));
     let first: IpAddr = address.parse().ok()?;
     let length: u32 = length.parse().ok()?;

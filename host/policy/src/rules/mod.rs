@@ -1,15 +1,17 @@
 //! Finds the rules in a file of the `rules` policy that never apply.
 //!
-//! The host matches no paths. It runs the policy with a *probe*: a copy of the file in which each rule keeps its
-//! conditions and answers with its own index. The result therefore also holds for a cluster's stored version.
+//! The host does not decide which rule applies. It runs the policy with a *probe*: a copy of the file in which each
+//! rule keeps its conditions and answers with its own index. So the result also holds for a cluster's stored version.
 
 mod coverage;
 mod hidden;
+mod scope;
 #[cfg(test)]
 mod tests;
 
 pub use coverage::{RouteCoverage, UnreachedRule, unreached_rules};
 pub use hidden::hidden_routes;
+pub use scope::{RouteScope, route_scopes};
 
 use crate::check::CheckError;
 use crate::routing::{Action, Operation, Ownership, RequestData};

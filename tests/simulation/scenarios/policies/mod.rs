@@ -1,6 +1,7 @@
 //! Configuring, rehearsing and rolling back a policy, and placing released streams.
 
 mod deploy;
+mod difference;
 mod explain;
 mod forwarding;
 mod hostile;

@@ -1,8 +1,10 @@
 //! The table of request classes, as rehearsals and operators see it.
 
-use super::settings::{activate, get, post, with_probe};
+use super::settings::{activate, get, place, post, with_probe};
 use crate::harness::{Cluster, run, sleep_ms, url};
+use headwater_harness::batches;
 use headwater_harness::chaos::Random;
+use headwater_node::config::Routing;
 use headwater_policy::{Action, Decision, Operation, Ownership, RequestSource};
 use http::Method;
 use serde_json::{Value, json};
@@ -13,10 +15,10 @@ const RARE_CLASSES: u64 = 18;
 const FLOOD_REQUESTS: u64 = 12_000;
 
 /// A request that is recorded without being sent, so that it can come from any address.
-struct Request {
-    operation: Operation,
-    path: String,
-    client: Ipv4Addr,
+pub(super) struct Request {
+    pub operation: Operation,
+    pub path: String,
+    pub client: Ipv4Addr,
 }
 
 impl RequestSource for Request {
@@ -38,13 +40,16 @@ impl RequestSource for Request {
 }
 
 impl Request {
-    fn record(&self, cluster: &Cluster) {
-        let action = Action::Route(Decision::Here);
-        cluster.parts(1).policies.routed_request(self.operation, Ownership::Unplaced, &action, Some(self));
+    pub fn record(&self, cluster: &Cluster) {
+        self.record_as(cluster, &Action::Route(Decision::Here));
+    }
+
+    pub fn record_as(&self, cluster: &Cluster, action: &Action) {
+        cluster.parts(1).policies.routed_request(self.operation, Ownership::Unplaced, action, Some(self));
     }
 }
 
-fn texts(list: &Value) -> Vec<&str> {
+pub(super) fn texts(list: &Value) -> Vec<&str> {
     list.as_array().unwrap().iter().map(|text| text.as_str().unwrap()).collect()
 }
 
@@ -239,4 +244,63 @@ fn a_shadow_names_the_path_and_the_client() {
             "{report}"
         );
     });
+}
+
+#[test]
+fn a_shadow_has_a_row_for_each_class() {
+    run(async {
+        let cluster = with_probe(187).await;
+        post(&cluster, "shadow", json!({ "digest": "probe", "config": "echo /a" }), 200).await;
+        sleep_ms(70_000).await;
+        for host in [1].into_iter().chain([2; 20]) {
+            let client = Ipv4Addr::new(10, 0, 0, host);
+            Request { operation: Operation::Append, path: "/a".to_owned(), client }.record(&cluster);
+        }
+        cluster.request(3, Method::GET, "/a3", "").await;
+        sleep_ms(5_000).await;
+
+        let report = cluster.command(2, &["policy", "shadow"]).await.unwrap();
+        assert!(report.contains("on nodes 1,2,3, counting began 1 minute ago"), "{report}");
+        let rows = Vec::from_iter(report.lines().map(|line| Vec::from_iter(line.split_whitespace())));
+        for expected in [["append", "/a", "10.0.0.1", "1"], ["append", "/a", "10.0.0.2", "20"]] {
+            assert!(rows.iter().any(|row| row.starts_with(&expected) && row.contains(&"403:")), "{report}");
+        }
+
+        cluster.fail_point(3, "peer.no_shadow_classes", "error");
+        let report = cluster.command(2, &["policy", "shadow"]).await.unwrap();
+        for text in ["on node 3, only totals and examples", "reject: 22", "    read /a3 from "] {
+            assert!(report.contains(text), "{report}");
+        }
+    });
+}
+
+#[test]
+fn a_request_that_is_forwarded_instead_of_redirected_says_so() {
+    for (routing, plain) in [(Routing::Redirect, "redirect"), (Routing::Forward, "forward")] {
+        run(async move {
+            let mut cluster = Cluster::new(188);
+            cluster.configure(move |config| config.routing = routing);
+            cluster.bootstrap(2).await;
+            let other = 3 - place(&cluster, "/a").await;
+
+            let client = cluster.client();
+            client.get(url(other, "/a")).send().await.unwrap();
+            client
+                .request("HEAD", url(other, "/a"))
+                .header("headwater-follow-redirects", "0")
+                .send()
+                .await
+                .unwrap();
+            let entry = batches::entry("/a", &[("content-type".to_owned(), "text/plain".to_owned())], b"x");
+            let batch = client.request("POST", url(other, "/__ds/appends")).body(batches::body(&[entry]));
+            batches::results(batch.send().await.unwrap()).unwrap();
+
+            let routes = get(&cluster, "/admin/policy-routes").await;
+            for (operation, expected) in [("read", plain), ("inspect", "forward"), ("append", "forward")] {
+                let rows = routes["decisions"].as_array().unwrap().iter();
+                let sent = rows.filter(|row| row["operation"] == operation && row["action"] != "serve");
+                assert_eq!(Vec::from_iter(sent.map(|row| &row["action"])), [expected], "{routes}");
+            }
+        });
+    }
 }

@@ -280,6 +280,7 @@ export interface RouteDecision {
   age_seconds: number | null
   current: boolean
   rule_line: number | null
+  rejected: string[]
 }
 
 export interface PolicyRoutes {
@@ -301,11 +302,21 @@ export interface Outage {
   loses_quorum: boolean
 }
 
+export interface DecisionChanges {
+  newly_rejected: number
+  newly_admitted: number
+  sent_elsewhere: number
+  rejected_differently: number
+  unchanged: number
+  details: string[]
+}
+
 export interface Rehearsal {
   passed: boolean
   summary: string
   regressions: { examples: { input: string; reason: string }[] }[]
   lockouts: string[]
+  difference: { requests: DecisionChanges; placements: DecisionChanges } | null
   causes: string[]
   warnings: string[]
   gaps: string[]
@@ -342,9 +353,21 @@ export interface Tally {
   differed: Record<string, { count: number; examples: { asked: string; decided: string; candidate: string }[] }>
 }
 
+export interface ShadowClass {
+  operation: string
+  name: string
+  client: string | null
+  decided: string
+  candidate: string
+  count: number
+  age_seconds: number
+}
+
 export interface ShadowReport {
   name?: string
   placements?: Tally
   routes?: Tally
   skipped?: number
+  classes?: ShadowClass[]
+  since?: { node: NodeId; age_seconds: number | null }[]
 }

@@ -57,6 +57,11 @@ function Row({ decision }: { decision: RouteDecision }) {
         {status === null ? action : <Badge tone={decision.current ? "error" : undefined}>{`reject ${status}`}</Badge>}{" "}
         {reason !== null && <Text>{status === null ? `to ${reason}` : reason}</Text>}
         {line !== null && <span class="detail">Route on line {line}</span>}
+        {decision.rejected.length > 0 && (
+          <span class="detail">
+            For example <LongText length={NAME_LENGTH}>{decision.rejected.join(", ")}</LongText>
+          </span>
+        )}
         {!decision.current && <span class="detail">Before the last activation</span>}
       </td>
     </tr>

@@ -1,16 +1,30 @@
 import { change } from "../api/client"
 import { usePoll } from "../api/poll"
-import type { ShadowReport, Tally } from "../api/types"
-import { count, plural } from "../lib/format"
+import type { ShadowClass, ShadowReport, Tally } from "../api/types"
+import { age, count, plural } from "../lib/format"
 import { Action } from "../ui/action"
 import { Card } from "../ui/Card"
 import { ask, Confirm } from "../ui/dialog"
-import { Table } from "../ui/Table"
-import { Text } from "../ui/Text"
+import { type Column, Table } from "../ui/Table"
+import { LongText, Message, Text } from "../ui/Text"
+
+const MAX_ROWS = 50
+const NAME_LENGTH = 100
+const COLUMNS: Column[] = [
+  "Operation",
+  "Name",
+  "Client",
+  ["Count", "number"],
+  ["Last seen", "number"],
+  "Actual",
+  "Shadow",
+]
 
 export function Shadow() {
   const source = usePoll<ShadowReport>("policies/shadow")
-  const { name, placements, routes, skipped } = source.data ?? {}
+  const { name, placements, routes, skipped, classes = [], since = [] } = source.data ?? {}
+  const hasAllClasses = since.every((start) => start.age_seconds !== null)
+  const withExamples = hasAllClasses ? [placements] : [placements, routes]
   return (
     <Card
       title="Shadow report"
@@ -24,7 +38,17 @@ export function Shadow() {
         )}
         {routes && <Agreement name="Routing decisions" tally={routes} hint="None yet." />}
       </div>
-      <Differences tallies={[placements, routes].filter((tally) => tally !== undefined)} />
+      <Classes classes={classes} />
+      <Differences tallies={withExamples.filter((tally) => tally !== undefined)} />
+      <div>
+        {since.map(({ node, age_seconds: seconds }) => (
+          <span class="detail">
+            {seconds === null
+              ? `Node ${node} reports only totals and examples, as in an older release.`
+              : `Node ${node} began to count ${age(seconds * 1000)} ago.`}
+          </span>
+        ))}
+      </div>
       {Boolean(skipped) && <p class="muted">Skipped {plural(skipped ?? 0, "decision")} because the queue was full.</p>}
     </Card>
   )
@@ -39,6 +63,37 @@ function Agreement({ name, tally: { judged, agreed }, hint }: { name: string; ta
       </span>
       <progress aria-label={`${name} that agree`} max={Math.max(judged, 1)} value={agreed} />
     </div>
+  )
+}
+
+function Classes({ classes }: { classes: ShadowClass[] }) {
+  if (classes.length === 0) return null
+  return (
+    <>
+      <Table label="Differences in routing" columns={COLUMNS}>
+        {classes.slice(0, MAX_ROWS).map((row) => (
+          <tr>
+            <td>{row.operation}</td>
+            <td>
+              <LongText length={NAME_LENGTH}>{row.name}</LongText>
+            </td>
+            <td>{row.client ?? "unknown"}</td>
+            <td class="number">{count(row.count)}</td>
+            <td class="number">{age(row.age_seconds * 1000)} ago</td>
+            {[row.decided, row.candidate].map((text) => (
+              <td>
+                <Text>{text}</Text>
+              </td>
+            ))}
+          </tr>
+        ))}
+      </Table>
+      {classes.length > MAX_ROWS && (
+        <span class="detail">
+          <Message>{`${plural(classes.length - MAX_ROWS, "more row")}: see \`headwater policy shadow\`.`}</Message>
+        </span>
+      )}
+    </>
   )
 }
 

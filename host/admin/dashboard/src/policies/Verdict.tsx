@@ -1,15 +1,17 @@
-import type { Rehearsal } from "../api/types"
+import type { DecisionChanges, Rehearsal } from "../api/types"
+import { count } from "../lib/format"
 import { Notice } from "../ui/status"
 import { Message, Text } from "../ui/Text"
 import { Warnings } from "./Warnings"
 
 /** The result of a rehearsal, as `policy activate` prints it. */
 export function Verdict({ rehearsal }: { rehearsal: Rehearsal }) {
-  const { passed, summary, regressions, lockouts, causes, warnings, gaps, caveats } = rehearsal
+  const { passed, summary, regressions, lockouts, difference, causes, warnings, gaps, caveats } = rehearsal
   const isCutShort = !passed && regressions.length === 0
+  const isClear = passed && warnings.length === 0
   return (
     <>
-      <Notice tone={passed ? "good" : isCutShort ? "info" : "error"}>
+      <Notice tone={isClear ? "good" : passed || isCutShort ? "info" : "error"}>
         <strong>Rehearsal {passed ? "passed" : isCutShort ? "cut short" : "failed"}:</strong> <Text>{summary}</Text>.
         {lockouts.map((lockout) => (
           <p>
@@ -23,6 +25,8 @@ export function Verdict({ rehearsal }: { rehearsal: Rehearsal }) {
               <Text>{`${input}: ${reason}`}</Text>
             </span>
           ))}
+        {difference && <Changes name="Requests" changes={difference.requests} />}
+        {difference && <Changes name="Placements" changes={difference.placements} />}
         {causes.map((cause) => (
           <p>
             <Message>{`Likely cause: ${cause}.`}</Message>
@@ -36,5 +40,22 @@ export function Verdict({ rehearsal }: { rehearsal: Rehearsal }) {
       </Notice>
       <Warnings texts={[...warnings, ...gaps]} />
     </>
+  )
+}
+
+function Changes({ name, changes }: { name: string; changes: DecisionChanges }) {
+  const kinds = ["newly_rejected", "newly_admitted", "sent_elsewhere", "rejected_differently", "unchanged"] as const
+  const counts = kinds
+    .filter((kind) => changes[kind] > 0)
+    .map((kind) => `${count(changes[kind])} ${kind.replace("_", " ")}`)
+  return (
+    <p>
+      {name}: {counts.join(", ") || "none tried"}.
+      {changes.details.map((detail) => (
+        <span class="detail">
+          <Message>{`It ${detail}.`}</Message>
+        </span>
+      ))}
+    </p>
   )
 }

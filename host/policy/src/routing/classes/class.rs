@@ -3,6 +3,7 @@
 use super::{Names, Network};
 use crate::routing::{Action, Decision, Operation, SampledRequest};
 use serde::{Deserialize, Serialize};
+use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -13,11 +14,12 @@ const OVERHEAD_BYTES: usize = 64;
 
 /// The requests with one operation on some names from some clients.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct RequestClass {
+pub struct RequestClass<V = RouteVerdict> {
     /// Which requests belong to it.
     pub key: ClassKey,
-    /// What the policy did with them.
-    pub decisions: Vec<ClassDecision>,
+    /// What the policy did with them. In a report, a merged class also has its sampled requests, which come last and
+    /// have a count of 0. Release 0.1.6 takes them for further decisions.
+    pub decisions: Vec<ClassDecision<V>>,
 }
 
 /// Identifies a [`RequestClass`].
@@ -33,9 +35,9 @@ pub struct ClassKey {
 
 /// The requests of a class that got one verdict.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ClassDecision {
+pub struct ClassDecision<V = RouteVerdict> {
     /// What the policy decided.
-    pub verdict: RouteVerdict,
+    pub verdict: V,
     /// How often it did.
     pub count: u64,
     /// When it last did, in seconds of the node's monotonic clock.
@@ -45,6 +47,14 @@ pub struct ClassDecision {
     /// One of the requests.
     pub example: Arc<SampledRequest>,
     pub(super) example_time: u64,
+}
+
+/// What a table counts requests by.
+pub trait Verdict: Clone + PartialEq {
+    /// Whether it makes room for other verdicts, even older ones.
+    fn is_displaced_first(&self) -> bool;
+    /// The length of its texts.
+    fn text_bytes(&self) -> usize;
 }
 
 /// An [`Action`] without its node, which differs from stream to stream.
@@ -62,15 +72,9 @@ pub enum RouteVerdict {
     Admit,
 }
 
-impl RequestClass {
-    /// The latest decision that was not a rejection.
-    pub fn last_admitted(&self) -> Option<&ClassDecision> {
-        let admitted = self.decisions.iter().filter(|decision| !decision.verdict.is_rejection());
-        admitted.max_by_key(|decision| (decision.last, decision.example_time))
-    }
-
+impl<V: Verdict> RequestClass<V> {
     /// Adds to the decision with the same verdict, if there is one. Otherwise it may displace the oldest rejection.
-    pub(super) fn add(&mut self, mut decision: ClassDecision) {
+    pub(super) fn add(&mut self, mut decision: ClassDecision<V>) {
         if let Some(same) = self.decisions.iter_mut().find(|it| it.verdict == decision.verdict) {
             if (decision.last, decision.activation) > (same.last, same.activation) {
                 std::mem::swap(same, &mut decision);
@@ -82,25 +86,40 @@ impl RequestClass {
         self.decisions.reserve_exact(1);
         self.decisions.push(decision);
         if self.decisions.len() > MAX_DECISIONS {
-            self.decisions.sort_by_key(|it| (!it.verdict.is_rejection(), it.last));
+            self.decisions.sort_by_key(|it| (!it.verdict.is_displaced_first(), it.last));
             self.decisions.remove(0);
         }
     }
 
     /// An estimate of its memory.
     pub(super) fn bytes(&self) -> usize {
-        let mut bytes = size_of::<RequestClass>() + OVERHEAD_BYTES + self.key.names.text().len();
-        bytes += self.decisions.capacity() * size_of::<ClassDecision>();
-        for decision in &self.decisions {
-            bytes += decision.example.bytes() + decision.verdict.text().map_or(0, str::len);
-        }
-        bytes
+        let mut bytes = size_of::<Self>() + OVERHEAD_BYTES + self.key.names.text().len();
+        bytes += self.decisions.capacity() * size_of::<ClassDecision<V>>();
+        bytes + self.decisions.iter().map(ClassDecision::heap_bytes).sum::<usize>()
+    }
+}
+
+impl<V: Verdict> ClassDecision<V> {
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.example.bytes() + self.verdict.text_bytes()
     }
 }
 
 impl ClassKey {
     pub(super) fn exact(operation: Operation, name: &str, client: Option<IpAddr>) -> ClassKey {
         ClassKey { operation, names: Names::single(name), clients: client.map(Network::single) }
+    }
+
+    /// The class of one request.
+    pub fn of(request: &SampledRequest) -> ClassKey {
+        ClassKey::exact(request.operation, request.path(), request.client())
+    }
+
+    /// Widens it to the narrowest class that also has the requests of `other`. Both must have one operation, number
+    /// of segments and address family, as the parts of a merged class do.
+    pub fn join(&mut self, other: &ClassKey) {
+        self.names = self.names.join(&other.names);
+        self.clients = self.clients.zip(other.clients).map(|(mine, theirs)| mine.join(theirs));
     }
 
     /// Whether it stands for several names or addresses.
@@ -132,13 +151,36 @@ impl RouteVerdict {
     }
 
     /// `shown` gives the part of a policy's text that may be kept.
-    pub(super) fn of(action: &Action, shown: impl FnOnce(&Arc<str>) -> Arc<str>) -> RouteVerdict {
+    pub fn of(action: &Action, shown: impl FnOnce(&Arc<str>) -> Arc<str>) -> RouteVerdict {
         match action {
             Action::Route(Decision::Here) => RouteVerdict::Serve,
             Action::Route(Decision::Forward(_)) => RouteVerdict::Forward,
             Action::Route(Decision::Redirect(_)) => RouteVerdict::Redirect(None),
             Action::RedirectTo(_, address) => RouteVerdict::Redirect(Some(shown(address))),
             Action::Reject(status, reason) => RouteVerdict::Reject(*status, shown(reason)),
+        }
+    }
+}
+
+impl Verdict for RouteVerdict {
+    fn is_displaced_first(&self) -> bool {
+        self.is_rejection()
+    }
+
+    fn text_bytes(&self) -> usize {
+        self.text().map_or(0, str::len)
+    }
+}
+
+impl fmt::Display for RouteVerdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            RouteVerdict::Reject(status, reason) => write!(f, "reject {status}: {reason}"),
+            RouteVerdict::Serve => f.write_str("serve"),
+            RouteVerdict::Forward => f.write_str("forward"),
+            RouteVerdict::Redirect(None) => f.write_str("redirect"),
+            RouteVerdict::Redirect(Some(address)) => write!(f, "redirect to {address}"),
+            RouteVerdict::Admit => f.write_str("admit"),
         }
     }
 }

@@ -5,6 +5,7 @@
 //! together they weigh more. The merged class has what the remaining ones have in common, so a quiet class is only
 //! merged if no feature tells it from the flood.
 
+use super::class::Verdict;
 use super::names::MAX_SEGMENTS;
 use super::network::LEVELS;
 use super::{ClassKey, RequestClass};
@@ -22,7 +23,7 @@ struct Member<'a> {
 }
 
 /// Replaces the classes of the largest flood by one. Leaves fewer classes than before, unless there are none.
-pub(super) fn merge_flood(classes: &mut Vec<RequestClass>) {
+pub(super) fn merge_flood<V: Verdict>(classes: &mut Vec<RequestClass<V>>) {
     let mut positions = Vec::from_iter(find_flood(classes).iter().map(|member| member.position));
     positions.sort_unstable();
 
@@ -33,7 +34,7 @@ pub(super) fn merge_flood(classes: &mut Vec<RequestClass>) {
     }
 }
 
-fn find_flood(classes: &[RequestClass]) -> Vec<Member<'_>> {
+fn find_flood<V: Verdict>(classes: &[RequestClass<V>]) -> Vec<Member<'_>> {
     let mut members = Vec::with_capacity(classes.len());
     for (position, class) in classes.iter().enumerate() {
         members.push(Member { position, key: &class.key, bytes: class.bytes() });
@@ -85,11 +86,8 @@ fn weight(members: &[Member<'_>]) -> usize {
     members.iter().map(|member| member.bytes).sum()
 }
 
-fn join(mut joined: RequestClass, other: RequestClass) -> RequestClass {
-    let key = &mut joined.key;
-    key.names = key.names.join(&other.key.names);
-    key.clients = key.clients.zip(other.key.clients).map(|(mine, theirs)| mine.join(theirs));
-
+fn join<V: Verdict>(mut joined: RequestClass<V>, other: RequestClass<V>) -> RequestClass<V> {
+    joined.key.join(&other.key);
     for decision in other.decisions {
         joined.add(decision);
     }

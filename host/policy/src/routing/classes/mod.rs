@@ -1,13 +1,16 @@
-//! The table of the requests that this node has routed, for operators and rehearsals. In memory only, and never
-//! shown to a policy.
+//! The requests that this node has routed, for operators and rehearsals. In memory only, and never shown to a policy.
 //!
-//! Each operation, name and address has its own class until the table is full. `merge.rs` then makes room.
+//! `table.rs` counts them by class, which keeps quiet clients. `slots.rs` samples the recent ones, which shows what is
+//! inside a merged class.
 
 mod class;
 mod merge;
 mod names;
 mod network;
 mod report;
+mod shadow;
+mod slots;
+mod table;
 #[cfg(test)]
 mod tests;
 
@@ -15,28 +18,26 @@ pub use class::{ClassDecision, ClassKey, RequestClass, RouteVerdict};
 pub use names::Names;
 pub use network::Network;
 pub use report::{ClassFilter, ClassReport, RECENT_REQUESTS};
+pub(crate) use shadow::ShadowClasses;
+pub use shadow::ShadowVerdict;
 
 use super::sample::{recorded_name, without_header_values};
 use super::{Action, Operation, Ownership, RequestSource, SampledRequest};
 use parking_lot::Mutex;
+use slots::Slots;
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use table::{Identity, Table};
 
-/// With the index and spare capacity, the table stays within 2 MiB. It also fits in one RPC response.
+/// With the index and spare capacity, the table stays within 2 MiB. It fits in one RPC response with the slots.
 const MAX_BYTES: usize = 1536 << 10;
-/// How many requests of merged classes the index remembers.
-const MAX_ALIASES: usize = 4096;
 /// An example is replaced at most this often, so most requests copy nothing.
 const EXAMPLE_SECONDS: u64 = 10;
-/// Long enough for a weekly job.
-const KEEP_SECONDS: u64 = 8 * 24 * 3600;
 
 /// A request and what routing did with it.
 #[derive(Clone, Copy)]
-pub(super) struct Routed<'a> {
+pub(crate) struct Routed<'a> {
     pub operation: Operation,
     pub ownership: Ownership,
     pub action: &'a Action,
@@ -45,156 +46,83 @@ pub(super) struct Routed<'a> {
 
 pub(crate) struct RequestClasses {
     started: Duration,
-    table: Mutex<Table>,
+    records: Mutex<Records>,
 }
 
-#[derive(Default)]
-struct Table {
-    /// The merged classes come first, the narrowest at the front.
-    classes: Vec<RequestClass>,
-    /// The position of a request's class, by the request's fingerprint. It has all classes that are not merged.
-    index: BTreeMap<u64, usize>,
-    bytes: usize,
-    /// Counts the activations.
-    activation: u64,
+struct Records {
+    table: Table<RouteVerdict>,
+    slots: Slots,
 }
 
 impl RequestClasses {
     pub(crate) fn new(now: Duration) -> RequestClasses {
-        RequestClasses { started: now, table: Mutex::default() }
+        let records = Records { table: Table::new(MAX_BYTES), slots: Slots::new() };
+        RequestClasses { started: now, records: Mutex::new(records) }
     }
 
-    /// Counts a request in its class. `headers` names those that an example keeps.
+    /// Counts a request in its class, and offers it to the sample. `headers` names those that an example keeps.
     pub(super) fn record(&self, now: Duration, routed: Routed<'_>, headers: impl Fn() -> Vec<String>) {
         let Routed { operation, ownership, action, request } = routed;
         let now = now.as_secs();
-        let name = recorded_name(request.path());
-        let client = request.client();
-        let fingerprint = fingerprint(operation, name, client);
+        let identity = Identity::of(operation, request);
         let verdict = RouteVerdict::of(action, |text| without_header_values(text, request, &headers()));
+        let capture = || Arc::new(SampledRequest::capture(operation, ownership, request, headers()));
 
-        let table = &mut *self.table.lock();
-        let position = match table.index.get(&fingerprint) {
-            Some(position) => *position,
-            None => table.find_or_add(fingerprint, operation, name, client),
-        };
+        let Records { table, slots } = &mut *self.records.lock();
+        table.record(now, &identity, &verdict, capture);
 
-        let activation = table.activation;
-        let class = &mut table.classes[position];
-        if let Some(decision) = class.decisions.iter_mut().find(|decision| decision.verdict == verdict)
-            && decision.activation == activation
-            && now < decision.example_time + EXAMPLE_SECONDS
-        {
-            decision.count += 1;
-            decision.last = now;
-            return;
-        }
-
-        let example = Arc::new(SampledRequest::capture(operation, ownership, request, headers()));
-        table.bytes -= class.bytes();
-        class.add(ClassDecision { verdict, count: 1, last: now, activation, example, example_time: now });
-        table.bytes += class.bytes();
-
-        if table.bytes > MAX_BYTES {
-            table.make_room(now);
+        if let Some(slot) = slots.claim(now, identity.fingerprint, verdict.is_rejection()) {
+            let activation = table.activation;
+            let example = capture();
+            slots.fill(
+                slot,
+                ClassDecision { verdict, count: 0, last: now, activation, example, example_time: now },
+            );
         }
     }
 
     /// Marks all decisions so far as those of an earlier policy.
     pub(crate) fn policy_changed(&self) {
-        self.table.lock().activation += 1;
+        self.records.lock().table.activation += 1;
     }
 
     pub(crate) fn report(&self, now: Duration, filter: &ClassFilter) -> ClassReport {
-        let recorded_for = Some(now.saturating_sub(self.started));
-        let now = now.as_secs();
-
-        let table = self.table.lock();
-        let activation = table.activation;
+        let records = self.records.lock();
+        let activation = records.table.activation;
         let mut classes = match filter {
-            ClassFilter::All => table.classes.clone(),
-            ClassFilter::RejectionsOf(name) => table.rejections_of(recorded_name(name)),
+            ClassFilter::All => records.with_samples(|_| true),
+            ClassFilter::RejectionsOf(name) => {
+                records.with_samples(|key| key.names.contains(recorded_name(name)))
+            }
         };
-        drop(table);
+        drop(records);
 
-        drop_expired(&mut classes, now);
-        ClassReport { classes, recorded_for, now, activation }
-    }
-}
-
-impl Table {
-    /// The position of the class of a request that is not in the index.
-    fn find_or_add(
-        &mut self,
-        fingerprint: u64,
-        operation: Operation,
-        name: &str,
-        client: Option<IpAddr>,
-    ) -> usize {
-        if self.index.len() >= self.classes.len() + MAX_ALIASES {
-            let merged = self.merged().count();
-            self.index.retain(|_, position| *position >= merged);
-        }
-
-        let found = self.merged().position(|class| class.key.contains(operation, name, client));
-        let position = found.unwrap_or_else(|| {
-            let class = RequestClass { key: ClassKey::exact(operation, name, client), decisions: Vec::new() };
-            self.bytes += class.bytes();
-            self.classes.push(class);
-            self.classes.len() - 1
-        });
-        self.index.insert(fingerprint, position);
-        position
-    }
-
-    fn merged(&self) -> impl Iterator<Item = &RequestClass> {
-        self.classes.iter().take_while(|class| class.key.is_merged())
-    }
-
-    #[cold]
-    fn make_room(&mut self, now: u64) {
-        drop_expired(&mut self.classes, now);
-        loop {
-            self.bytes = self.classes.iter().map(RequestClass::bytes).sum();
-            if self.bytes <= MAX_BYTES {
-                break;
-            }
-            merge::merge_flood(&mut self.classes);
-        }
-
-        self.classes.sort_by_cached_key(|RequestClass { key, .. }| {
-            let narrowness = (key.clients.map(Network::length), key.names.text().len());
-            (!key.is_merged(), std::cmp::Reverse(narrowness))
-        });
-
-        self.index.clear();
-        for (position, RequestClass { key, decisions }) in self.classes.iter().enumerate() {
-            if !key.is_merged() {
-                let client = decisions[0].example.data.client();
-                self.index.insert(fingerprint(key.operation, key.names.text(), client), position);
+        if matches!(filter, ClassFilter::RejectionsOf(_)) {
+            for class in &mut classes {
+                class.decisions.retain(|decision| decision.verdict.is_rejection());
             }
         }
+        ClassReport::new(classes, self.started, now, activation)
     }
+}
 
-    fn rejections_of(&self, name: &str) -> Vec<RequestClass> {
-        let mut classes =
-            Vec::from_iter(self.classes.iter().filter(|it| it.key.names.contains(name)).cloned());
-        for class in &mut classes {
-            class.decisions.retain(|decision| decision.verdict.is_rejection());
+impl Records {
+    /// Copies some classes, and adds the sampled requests to the merged ones. The others have their own example.
+    fn with_samples(&self, is_selected: impl Fn(&ClassKey) -> bool) -> Vec<RequestClass> {
+        let mut classes = BTreeMap::new();
+        for (position, class) in self.table.classes().iter().enumerate() {
+            if is_selected(&class.key) {
+                classes.insert(position, class.clone());
+            }
         }
-        classes
+
+        for decision in self.slots.decisions() {
+            let identity = Identity::of(decision.example.operation, &decision.example.data);
+            let class = self.table.find(&identity).and_then(|position| classes.get_mut(&position));
+            if let Some(class) = class.filter(|class| class.key.is_merged()) {
+                class.decisions.push(decision.clone());
+            }
+        }
+        classes.into_values().collect()
     }
-}
-
-/// Also drops the classes that have no decision.
-fn drop_expired(classes: &mut Vec<RequestClass>, now: u64) {
-    classes.retain_mut(|class| {
-        class.decisions.retain(|decision| now < decision.last + KEEP_SECONDS);
-        !class.decisions.is_empty()
-    });
-}
-
-/// A collision would only count a request in another class.
-fn fingerprint(operation: Operation, name: &str, client: Option<IpAddr>) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::new().hash_one((name, operation as u8, client))
 }

@@ -50,13 +50,19 @@ impl Names {
     }
 
     pub(super) fn contains(&self, name: &str) -> bool {
-        if self.length.is_some_and(|length| length != name.len()) {
-            return false;
-        }
+        self.length.is_none_or(|length| length == name.len()) && self.has_pattern_of(name)
+    }
 
+    /// Whether a name matches, whatever its length.
+    pub(crate) fn has_pattern_of(&self, name: &str) -> bool {
         let mut parts = name.splitn(MAX_SEGMENTS, '/');
         let is_prefix = self.segments().all(|segment| parts.next().is_some_and(|part| segment.matches(part)));
         is_prefix && parts.next().is_none()
+    }
+
+    /// The segment of a name that the first star stands for, such as its tenant.
+    pub fn first_variable<'n>(&self, name: &'n str) -> Option<&'n str> {
+        name.splitn(MAX_SEGMENTS, '/').nth(self.stars.trailing_zeros() as usize)
     }
 
     /// The narrowest pattern for the names of both, which must have as many segments.

@@ -40,7 +40,7 @@ impl Network {
         self.length
     }
 
-    pub(super) fn contains(self, address: IpAddr) -> bool {
+    pub(crate) fn contains(self, address: IpAddr) -> bool {
         Network::single(address).widened(self.length) == self
     }
 

@@ -1,7 +1,8 @@
 //! One node's table of request classes, as it reports it. Sent between nodes, so the field order is fixed.
 
+use super::table::drop_expired;
 use super::{ClassDecision, ClassKey, RequestClass, RouteVerdict};
-use crate::routing::{RequestSource, SampledRequest};
+use crate::routing::SampledRequest;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,9 +21,9 @@ pub enum ClassFilter {
 
 /// The request classes of one node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ClassReport {
+pub struct ClassReport<V = RouteVerdict> {
     /// The classes, in no order.
-    pub classes: Vec<RequestClass>,
+    pub classes: Vec<RequestClass<V>>,
     /// How long the node has been recording. `None` for the sample of an earlier release, whose requests are all
     /// recent, but have no times or counts.
     pub recorded_for: Option<Duration>,
@@ -35,7 +36,7 @@ impl ClassReport {
     pub fn from_sample(sample: Vec<SampledRequest>) -> ClassReport {
         let mut classes = Vec::new();
         for request in sample {
-            let key = ClassKey::exact(request.operation, request.data.path(), request.data.client());
+            let key = ClassKey::of(&request);
             let decision = ClassDecision {
                 verdict: RouteVerdict::Admit,
                 count: 0,
@@ -51,23 +52,41 @@ impl ClassReport {
 
     /// The sample that an earlier release expects: recent requests that were admitted.
     pub fn to_sample(&self) -> Vec<SampledRequest> {
-        let admitted = self.classes.iter().filter_map(RequestClass::last_admitted);
-        let recent = admitted.filter(|decision| self.is_recent(decision));
+        let decisions = self.classes.iter().flat_map(|class| &class.decisions);
+        let recent =
+            decisions.filter(|decision| !decision.verdict.is_rejection() && self.is_recent(decision));
         recent.map(|decision| SampledRequest::clone(&decision.example)).collect()
+    }
+}
+
+impl<V> ClassReport<V> {
+    pub(super) fn new(
+        mut classes: Vec<RequestClass<V>>,
+        started: Duration,
+        now: Duration,
+        activation: u64,
+    ) -> ClassReport<V> {
+        drop_expired(&mut classes, now.as_secs());
+        ClassReport {
+            classes,
+            recorded_for: Some(now.saturating_sub(started)),
+            now: now.as_secs(),
+            activation,
+        }
     }
 
     /// How long ago a decision was last made, if that is known.
-    pub fn age(&self, decision: &ClassDecision) -> Option<Duration> {
+    pub fn age(&self, decision: &ClassDecision<V>) -> Option<Duration> {
         self.recorded_for.map(|_| Duration::from_secs(self.now.saturating_sub(decision.last)))
     }
 
     /// Whether a decision was made within [`RECENT_REQUESTS`].
-    pub fn is_recent(&self, decision: &ClassDecision) -> bool {
+    pub fn is_recent(&self, decision: &ClassDecision<V>) -> bool {
         self.age(decision).is_none_or(|age| age <= RECENT_REQUESTS)
     }
 
     /// Whether a decision was made since the node's last activation.
-    pub fn is_current(&self, decision: &ClassDecision) -> bool {
+    pub fn is_current(&self, decision: &ClassDecision<V>) -> bool {
         decision.activation == self.activation
     }
 }

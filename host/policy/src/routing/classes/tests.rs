@@ -1,3 +1,4 @@
+use super::table::MAX_ALIASES;
 use super::*;
 use crate::routing::{Decision, RequestData};
 use headwater_metadata::NodeId;
@@ -77,7 +78,7 @@ fn an_earlier_release_gets_the_recent_admitted_requests() {
 
     let converted = ClassReport::from_sample(sample);
     assert_eq!(describe(&converted.classes[0]), "/new 10.0.0.1");
-    assert!(converted.is_recent(converted.classes[0].last_admitted().unwrap()));
+    assert!(converted.is_recent(&converted.classes[0].decisions[0]));
 }
 
 #[test]
@@ -101,7 +102,7 @@ fn changing_reasons_displace_only_rejections_and_quote_no_header() {
 
     let report = report(&table, 20);
     let class = &report.classes[0];
-    assert!(class.last_admitted().is_some());
+    assert!(class.decisions.iter().any(|decision| decision.verdict == RouteVerdict::Serve));
     let mut reasons = Vec::from_iter(class.decisions.iter().filter_map(|decision| decision.verdict.text()));
     reasons.sort_unstable();
     assert_eq!(reasons, Vec::from_iter((15..20).map(|now| format!("attempt {now} with ..."))));
@@ -125,7 +126,7 @@ fn a_hundred_quiet_classes_outlast_a_million_fresh_names() {
     let classes = Vec::from_iter(report.classes.iter().map(describe));
     assert!(quiet.iter().all(|name| classes.contains(&format!("{name} 10.0.0.1"))));
     assert_eq!(total(&report), 1_000_100);
-    assert!(table.table.lock().index.len() <= classes.len() + MAX_ALIASES);
+    assert!(table.records.lock().table.index.len() <= classes.len() + MAX_ALIASES);
 }
 
 #[test]
@@ -170,6 +171,37 @@ fn no_flood_merges_a_class_elsewhere() {
         assert_eq!(lost, Vec::<&String>::new(), "{merged}");
         assert!(classes.iter().any(|class| class == merged), "{merged}: {:?}", &classes[..3]);
         assert_eq!(total(&report), 9_100, "{merged}");
-        assert!(report.classes.iter().map(RequestClass::bytes).sum::<usize>() <= MAX_BYTES, "{merged}");
+        let bytes: usize = table.records.lock().table.classes().iter().map(RequestClass::bytes).sum();
+        assert!(bytes <= MAX_BYTES, "{merged}");
     }
+}
+
+#[test]
+fn neither_a_busy_stream_nor_rejections_displace_the_sample() {
+    let table = RequestClasses::new(Duration::ZERO);
+    for number in 0..5_000 {
+        append(&table, 0, &format!("/replies/{number:04}"), "10.0.0.1");
+    }
+    for number in 0..5_000 {
+        append(&table, 20, "/replies/busy", "10.0.0.1");
+        let scan = request(&format!("/replies/{}", 5_000 + number), "10.0.0.1");
+        record(&table, 20, Operation::Append, &scan, &Action::Reject(403, "no".into()));
+    }
+
+    let sample = report(&table, 20).to_sample();
+    let others = sample.iter().filter(|request| request.path() != "/replies/busy");
+    assert_eq!(others.count(), 511);
+}
+
+#[test]
+fn a_sample_of_long_requests_stays_within_its_memory() {
+    let table = RequestClasses::new(Duration::ZERO);
+    for number in 0..2_000 {
+        let mut long = request(&format!("/long/{number}{}", "x".repeat(1000)), "10.0.0.1");
+        long.headers.insert("x-key".to_owned(), "k".repeat(1000));
+        record(&table, number, Operation::Append, &long, &SERVE);
+    }
+
+    let bytes: usize = table.records.lock().slots.decisions().map(ClassDecision::heap_bytes).sum();
+    assert!((slots::MAX_BYTES * 9 / 10..=slots::MAX_BYTES).contains(&bytes), "{bytes}");
 }

@@ -1,0 +1,110 @@
+//! Makes up the requests that a route is about, for rehearsals and for the list of unmatched routes.
+
+use super::hidden::{Network, OPERATIONS, parse_network};
+use super::{Rule, Rules};
+use crate::routing::{ClassKey, Operation, SampledRequest};
+use crate::trial::Trial;
+use headwater_metadata::canonical_prefix;
+use headwater_metadata::decision::Config;
+use std::net::IpAddr;
+
+const MADE_UP_SEGMENT: &str = "example";
+
+/// The conditions of a route, with one of its networks. An earlier route may still take such a request.
+pub struct RouteScope {
+    /// Its prefix or pattern.
+    pub path: String,
+    /// The network as it is written. `None` stands for all clients.
+    pub clients: Option<String>,
+    /// Whether its action is `reject`.
+    pub rejects: bool,
+    addresses: Option<Network>,
+    operations: Vec<Operation>,
+}
+
+/// The scopes of all routes in `config`. Empty unless `policy` is `rules`.
+pub fn route_scopes(policy: &Trial, config: &Config) -> Vec<RouteScope> {
+    Rules::parse(policy, config).route.iter().flat_map(RouteScope::of).collect()
+}
+
+impl RouteScope {
+    pub(super) fn of(route: &Rule) -> Vec<RouteScope> {
+        let listed = route.values("operations");
+        let operations =
+            OPERATIONS.into_iter().filter(|it| listed.is_empty() || listed.contains(&it.as_str()));
+        let scope = |clients: Option<&str>| RouteScope {
+            path: canonical_prefix(route.path()),
+            clients: clients.map(str::to_owned),
+            rejects: route.values("action") == ["reject"],
+            addresses: clients.and_then(parse_network),
+            operations: operations.clone().collect(),
+        };
+
+        let networks = route.values("clients");
+        if networks.is_empty() {
+            return vec![scope(None)];
+        }
+        networks.into_iter().map(Some).map(scope).collect()
+    }
+
+    /// A request for each of its operations.
+    pub fn requests(&self) -> Vec<SampledRequest> {
+        let mut name = self.path.replace('*', MADE_UP_SEGMENT);
+        if name.ends_with('/') {
+            name += MADE_UP_SEGMENT;
+        }
+
+        let client = self.addresses.as_ref().map(|addresses| *addresses.start());
+        self.operations.iter().map(|operation| SampledRequest::made_up(*operation, &name, client)).collect()
+    }
+
+    /// Whether a request meets the conditions.
+    pub fn contains(&self, request: &SampledRequest) -> bool {
+        self.operations.contains(&request.operation)
+            && self.has_client(request.client())
+            && self.name_like(request.path()) == request.path()
+    }
+
+    /// A request that meets the conditions and fits the pattern and the network of `class`, if there can be one. It
+    /// is `example`, which must be of that class, with as few changes as possible.
+    pub fn within(&self, class: &ClassKey, example: &SampledRequest) -> Option<SampledRequest> {
+        if !self.operations.contains(&class.operation) {
+            return None;
+        }
+
+        // Two networks only overlap if one contains the other.
+        let mut client = example.client();
+        if !self.has_client(client) {
+            let first = *self.addresses.as_ref()?.start();
+            if !class.clients?.contains(first) {
+                return None;
+            }
+            client = Some(first);
+        }
+
+        let name = self.name_like(example.path());
+        class.names.has_pattern_of(&name).then(|| example.with_target(&name, client))
+    }
+
+    fn has_client(&self, client: Option<IpAddr>) -> bool {
+        match &self.addresses {
+            Some(addresses) => client.is_some_and(|client| addresses.contains(&client)),
+            None => true,
+        }
+    }
+
+    /// Replaces or adds the segments of `name` that the path does not match.
+    fn name_like(&self, name: &str) -> String {
+        let (directory, start) = self.path.rsplit_once('/').unwrap_or_default();
+        let mut given = name.split('/');
+        let mut segments = Vec::new();
+        for wanted in directory.split('/') {
+            let segment = given.next().unwrap_or(MADE_UP_SEGMENT);
+            segments.push(if wanted == "*" { segment } else { wanted });
+        }
+
+        segments.push(given.next().filter(|segment| segment.starts_with(start)).unwrap_or(start));
+        segments.extend(given);
+        segments.join("/")
+    }
+}
