@@ -43,6 +43,13 @@ await inBrowser(async (page) => {
   await dialog.getByRole("alert").waitFor()
   await fitsPhone(page)
 
+  step("upload a file that is too large")
+  await page
+    .getByLabel("Component")
+    .setInputFiles({ name: "large.wasm", mimeType: "application/wasm", buffer: Buffer.alloc(9 << 20) })
+  await button(dialog, "Upload").click()
+  await sees(dialog.getByRole("alert"), "Write the policy in Rust, TypeScript or C")
+
   step("upload")
   await page.getByLabel("Component").setInputFiles(PROBE)
   await confirm(page, "Upload")
@@ -98,6 +105,7 @@ await inBrowser(async (page) => {
   for (const entry of ["Rejected junk", "Stored probe", "Started shadowing probe", "Activated probe", "Rolled back"]) {
     await sees(card(page, "Audit log"), entry)
   }
+  await sees(card(page, "Audit log"), "Activated probe with configuration")
 
   step("remove")
   await page.getByRole("link", { name: /^probe/ }).click()

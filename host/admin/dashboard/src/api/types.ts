@@ -239,6 +239,7 @@ export interface AuditEntry {
   faults: number | null
   name: string
   why: string | null
+  config_digest: string | null
 }
 
 export interface PolicyList {

@@ -32,6 +32,7 @@ export function AuditLog({ source }: { source: Resource<PolicyList> }) {
             <time>{time(entry.at_ms)}</time>
             <span>
               {CHANGES[entry.change] ?? entry.change} <strong>{entry.name}</strong>
+              {entry.config_digest && ` with configuration ${entry.config_digest.slice(0, 12)}`}
               <Text>{remark(entry)}</Text>
             </span>
           </li>

@@ -5,6 +5,9 @@ import { link } from "../lib/route"
 import { Confirm } from "../ui/dialog"
 
 const MAX_SIZE = 8 * 1024 * 1024
+const SIZE_REMEDY =
+  "componentize-py and plain jco embed an interpreter that is too large. Write the policy in Rust, TypeScript or C, " +
+  "and build it with `headwater policy build`"
 
 export function UploadDialog() {
   const [file, setFile] = useState<File>()
@@ -12,7 +15,7 @@ export function UploadDialog() {
   const name = typed ?? file?.name.replace(/\.wasm$/, "").replace(/[^\w.-]/g, "-") ?? ""
   const confirm = async () => {
     if (file && file.size > MAX_SIZE)
-      throw new Error(`the file has ${bytes(file.size)}, but the limit is ${bytes(MAX_SIZE)}`)
+      throw new Error(`the file has ${bytes(file.size)}, but the limit is ${bytes(MAX_SIZE)}. ${SIZE_REMEDY}`)
     const { digest } = await change<{ digest: string }>("PUT", `policies/${encodeURIComponent(name)}`, file)
     location.hash = link("policies", { policy: digest })
     return `Stored ${name}. It is not active yet.`
