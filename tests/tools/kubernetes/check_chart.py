@@ -118,11 +118,8 @@ def upgrade_from_previous(release: Release, previous: Path) -> None:
 @check
 def upgrade_without_helm(release: Release, previous: Path) -> None:
     """As Argo CD does it: the templates cannot look at the cluster."""
-    manifest = release.plane.directory / "manifest.yaml"
     for chart in (previous, CHART):
-        values = "--set=image.repository=registry.example/headwater,store.url=s3://headwater/cluster"
-        manifest.write_text(release.helm("template", "headwater", str(chart), "--skip-tests", values))
-        release.kubectl("apply", "--filename", str(manifest))
+        release.apply_template(chart)
         release.settle()
         expect(release.template_size(), "10Gi")
 
@@ -202,6 +199,26 @@ def volumes_that_cannot_grow(release: Release, _: Path) -> None:
     expect_in("must support resize", release.plane.run("sh", "-c", commands, succeeds=False))
     # The StatefulSet was not deleted.
     expect(release.template_size(), "10Gi")
+
+
+@check
+def forgotten_restore_job(release: Release, _: Path) -> None:
+    release.install("persistence.size=10Gi")
+    release.settle()
+    rehearsal = "--set=restore.enabled=true,restore.extraArgs={--dry-run},persistence.size=10Gi"
+    release.apply_template(CHART, "--show-only=templates/restore.yaml", rehearsal)
+    wait_for("the Job's pod", lambda: release.run_pods() == 4)
+    pod = next(name for name in release.pods() if name.startswith("headwater-restore"))
+    release.plane.call("PATCH", f"{release.core}/pods/{pod}/status", {"status": {"phase": "Succeeded"}})
+    expect(release.kubectl("get", "job/headwater-restore", "-o=jsonpath={.spec.ttlSecondsAfterFinished}"), "3600")
+
+    # Before the Job expires, pod 1 loses its volume.
+    lost = release.claims()["data-headwater-1"]["metadata"]["uid"]
+    section = (ROOT / "docs/kubernetes.md").read_text().split("### Replace a lost volume")[1]
+    steps = section.split("```")[1].removeprefix("sh")
+    release.shell(steps.replace("headwater-2", "headwater-1"))
+    release.settle()
+    expect(release.claims()["data-headwater-1"]["metadata"]["uid"] == lost, False)
 
 
 @check

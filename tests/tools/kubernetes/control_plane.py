@@ -15,7 +15,7 @@ from typing import Any
 
 Object = dict[str, Any]
 
-CONTROLLERS = "statefulset,disruption,serviceaccount,garbagecollector,persistentvolume-binder"
+CONTROLLERS = "statefulset,job,disruption,serviceaccount,garbagecollector,persistentvolume-binder,pvc-protection"
 
 
 class Failure(Exception):

@@ -68,6 +68,12 @@ class Release:
         flags = (f"--set={value}" for value in values)
         return self.helm("upgrade", "headwater", str(CHART), reuse, *flags, succeeds=succeeds)
 
+    def apply_template(self, chart: Path, *flags: str) -> None:
+        manifest = self.plane.directory / "manifest.yaml"
+        values = "--set=image.repository=registry.example/headwater,store.url=s3://headwater/cluster"
+        manifest.write_text(self.helm("template", "headwater", str(chart), "--skip-tests", values, *flags))
+        self.kubectl("apply", "--filename", str(manifest))
+
     def pods(self) -> dict[str, Object]:
         return self.plane.objects(f"{self.core}/pods")
 
@@ -96,16 +102,20 @@ class Release:
         return status == 201
 
     def drain(self, machine: str) -> None:
-        with ThreadPoolExecutor() as executor:
-            drain = executor.submit(self.kubectl, "drain", machine, "--timeout=30s")
+        self.shell(f"kubectl drain {machine} --timeout=30s")
 
-            # kubectl waits until the pods are gone.
+    def shell(self, script: str) -> None:
+        """Runs the pods meanwhile, because kubectl waits until those that it deletes are gone."""
+        in_namespace = f'kubectl() {{ command kubectl --namespace {self.namespace} "$@"; }}'
+        with ThreadPoolExecutor() as executor:
+            result = executor.submit(self.plane.run, "sh", "-c", f"{in_namespace}\n{script}")
+
             def is_done() -> bool:
                 self.run_pods()
-                return drain.done()
+                return result.done()
 
-            wait_for(f"the drain of {machine}", is_done)
-            drain.result()
+            wait_for(f"`{script}`", is_done)
+            result.result()
 
     def provision_volumes(self) -> None:
         volumes = self.plane.objects("/api/v1/persistentvolumes")
@@ -130,7 +140,7 @@ class Release:
                 self.plane.call("DELETE", path, {"gracePeriodSeconds": 0})
             elif pod["status"]["phase"] == "Running" and is_ready(pod) == ready:
                 steady += 1
-            elif "nodeName" in pod["spec"]:
+            elif "nodeName" in pod["spec"] and pod["status"]["phase"] != "Succeeded":
                 # An old time, so that minReadySeconds has passed.
                 condition = {"type": "Ready", "status": str(ready), "lastTransitionTime": "2020-01-01T00:00:00Z"}
                 self.plane.call("PATCH", f"{path}/status", {"status": {"phase": "Running", "conditions": [condition]}})

@@ -32,6 +32,8 @@ metadata:
 spec:
   # A retry after a refusal could run just when the nodes are down for another reason.
   backoffLimit: 0
+  # Even a finished pod keeps the claim from being deleted, so that pod 1 could never get a new volume.
+  ttlSecondsAfterFinished: 3600
   template:
     metadata:
       labels:
