@@ -112,6 +112,12 @@ preStopSeconds: 5
 terminationGracePeriodSeconds: 30
 clusterDomain: cluster.local
 serviceAccountName: ""
+# Fields of each pod's securityContext. They add to or replace the chart's runAsNonRoot, seccompProfile and
+# fsGroupChangePolicy. If the platform assigns the ids, as OpenShift does, set these three to "".
+podSecurityContext:
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
 podAnnotations: {}
 podLabels: {}
 nodeSelector: {}

@@ -313,6 +313,37 @@ fn the_helm_chart_takes_options_and_rejects_mistakes() {
     });
 }
 
+/// The nodes' template, the restore Job's template, and the test pod.
+fn pods(objects: &[Value]) -> Result<[&Value; 3]> {
+    let find = |kind: &'static str| objects.iter().find(|it| it["kind"] == kind).context(kind);
+    Ok([&find("StatefulSet")?["spec"]["template"], &find("Job")?["spec"]["template"], find("Pod")?])
+}
+
+#[test]
+fn the_helm_chart_can_leave_the_ids_to_the_platform() {
+    run(async {
+        let directory = tempfile::tempdir()?;
+        let keys = ["runAsUser", "runAsGroup", "fsGroup"];
+        let no_ids =
+            "podSecurityContext.runAsUser=,podSecurityContext.runAsGroup=,podSecurityContext.fsGroup=null";
+        for (value, expected) in [
+            // As with the values of an older chart.
+            ("podSecurityContext=null", [Some(65532); 3]),
+            ("podSecurityContext.runAsUser=1000", [Some(1000), Some(65532), Some(65532)]),
+            (no_ids, [None; 3]),
+        ] {
+            let values = ["restore.enabled=true,persistence.size=1Gi", value];
+            let objects = parse_yaml(&helm(directory.path(), &["template", "prod"], &values).await?).await?;
+            for pod in pods(&objects)? {
+                let context = &pod["spec"]["securityContext"];
+                ensure!(keys.map(|key| context[key].as_u64()) == expected, "{value}: {context}");
+                ensure!(context["runAsNonRoot"] == true, "{value}: {context}");
+            }
+        }
+        Ok(())
+    });
+}
+
 #[test]
 fn the_helm_chart_mounts_the_password_and_ca_of_a_wal_store() {
     run(async {

@@ -51,6 +51,12 @@ def node_zones(release: Release) -> set[str]:
     return {flag.removeprefix("--label=zone=") for flag in flags}
 
 
+def fixed_ids(release: Release) -> set[tuple[int | None, ...]]:
+    """The user, group and volume group of all pods."""
+    contexts = (pod["spec"]["securityContext"] for pod in release.pods().values())
+    return {(it.get("runAsUser"), it.get("runAsGroup"), it.get("fsGroup")) for it in contexts}
+
+
 @check
 def pod_security(release: Release, _: Path) -> None:
     # Without this, the other checks could pass in a namespace that enforces nothing.
@@ -62,6 +68,24 @@ def pod_security(release: Release, _: Path) -> None:
     release.settle()
     indexes = [pod["metadata"]["labels"]["apps.kubernetes.io/pod-index"] for pod in release.pods().values()]
     expect(indexes, ["1", "2", "3"])
+
+
+@check
+def ids_from_the_platform(release: Release, previous: Path) -> None:
+    no_ids = "podSecurityContext.runAsUser=,podSecurityContext.runAsGroup=,podSecurityContext.fsGroup=null"
+    for chart in (CHART, previous):
+        release.install("replicas=1", chart=chart)
+        # The second upgrade must remember these values.
+        for values in (no_ids, "image.tag=next"):
+            release.upgrade(values, reuse="--reuse-values")
+            release.settle()
+            expect(fixed_ids(release), {(None, None, None)})
+        release.uninstall()
+
+    release.install("replicas=1,podSecurityContext.runAsUser=1000680000")
+    release.upgrade(reuse="--reuse-values")
+    release.settle()
+    expect(fixed_ids(release), {(1000680000, 65532, 65532)})
 
 
 @check
@@ -105,6 +129,7 @@ def upgrade_from_previous(release: Release, previous: Path) -> None:
         release.settle()
         expect(release.pod_ids() & pods, set())
         expect([release.template_size()] * 3, sizes)
+        expect(fixed_ids(release), {(65532, 65532, 65532)})
         expect(node_zones(release), set(release.pods_per_zone()))
         expect(release.plane.call("GET", release.budget_path)["spec"]["unhealthyPodEvictionPolicy"], "AlwaysAllow")
         release.helm("rollback", "headwater")

@@ -4,12 +4,7 @@
 enableServiceLinks: false
 automountServiceAccountToken: false
 securityContext:
-  runAsNonRoot: true
-  runAsUser: 65532
-  runAsGroup: 65532
-  fsGroup: 65532
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: { type: RuntimeDefault }
+  {{- include "headwater.podSecurityContext" . | nindent 2 }}
 {{- range $key, $value := pick .Values "serviceAccountName" "nodeSelector" "tolerations" }}
 {{- if $value }}
 {{- dict $key $value | toYaml | nindent 0 }}
@@ -19,6 +14,22 @@ securityContext:
 imagePullSecrets:
   {{- toYaml . | nindent 2 }}
 {{- end }}
+{{- end }}
+
+{{/* Omits fields that are null or "". Only "" works in a parent chart's values.yaml, where Helm 4 ignores a null. */}}
+{{- define "headwater.podSecurityContext" -}}
+{{- /* With --reuse-values, the values of an older chart lack the defaults. */}}
+{{- $given := dict "runAsUser" 65532 "runAsGroup" 65532 "fsGroup" 65532 }}
+{{- if kindIs "map" .Values.podSecurityContext }}
+{{- $given = .Values.podSecurityContext }}
+{{- end }}
+{{- $context := dict "runAsNonRoot" true "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
+{{- range $key, $value := $given }}
+{{- if not (has (toJson $value) (list "null" `""`)) }}
+{{- $_ := set $context $key $value }}
+{{- end }}
+{{- end }}
+{{- toYaml $context }}
 {{- end }}
 
 {{/* The settings of every container. */}}
