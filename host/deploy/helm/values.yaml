@@ -118,6 +118,7 @@ podSecurityContext:
   runAsUser: 65532
   runAsGroup: 65532
   fsGroup: 65532
+# For all pods, including those of `helm test` and the restore Job.
 podAnnotations: {}
 podLabels: {}
 nodeSelector: {}

@@ -345,6 +345,32 @@ fn the_helm_chart_can_leave_the_ids_to_the_platform() {
 }
 
 #[test]
+fn the_helm_chart_renders_for_parent_charts_and_argo_cd() {
+    run(async {
+        let directory = tempfile::tempdir()?;
+        let values = [
+            // A parent chart passes these on.
+            "enabled=true,global.team=chat",
+            "restore.enabled=true,persistence.size=1Gi,serviceMonitor.enabled=true",
+            "initialPolicy.component=builtin:rules,initialPolicy.config=x,podAnnotations.team=chat",
+        ];
+        let rendered = helm(directory.path(), &["template", "prod", "-n", "apps"], &values).await?;
+        let objects = parse_yaml(&rendered).await?;
+        for object in &objects {
+            ensure!(object["metadata"]["namespace"] == "apps", "{object}");
+        }
+        for pod in pods(&objects)? {
+            ensure!(pod["metadata"]["annotations"]["team"] == "chat", "{pod}");
+        }
+
+        let set = objects.iter().find(|it| it["kind"] == "StatefulSet").context("no StatefulSet")?;
+        let claim = &set["spec"]["volumeClaimTemplates"][0];
+        ensure!(claim["apiVersion"] == "v1" && claim["kind"] == "PersistentVolumeClaim", "{claim}");
+        Ok(())
+    });
+}
+
+#[test]
 fn the_helm_chart_mounts_the_password_and_ca_of_a_wal_store() {
     run(async {
         let directory = tempfile::tempdir()?;

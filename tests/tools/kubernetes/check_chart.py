@@ -1,6 +1,7 @@
 """Installs, upgrades, scales and drains the Helm chart on a real Kubernetes control plane."""
 
 import argparse
+import json
 import shutil
 import signal
 import subprocess
@@ -147,6 +148,15 @@ def upgrade_without_helm(release: Release, previous: Path) -> None:
         release.apply_template(chart)
         release.settle()
         expect(release.template_size(), "10Gi")
+
+    # Argo CD compares the claim template with what the server has made of it.
+    live = release.plane.call("GET", release.set_path)
+    applied = json.loads(live["metadata"]["annotations"]["kubectl.kubernetes.io/last-applied-configuration"])
+    expect({*applied["spec"]["volumeClaimTemplates"][0], "status"}, set(live["spec"]["volumeClaimTemplates"][0]))
+
+    # The manifest alone names the namespace.
+    release.plane.run("kubectl", "apply", "--filename", str(release.plane.directory / "manifest.yaml"))
+    expect(release.plane.objects("/apis/apps/v1/namespaces/default/statefulsets"), {})
 
 
 @check

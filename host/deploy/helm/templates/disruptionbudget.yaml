@@ -2,6 +2,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ include "headwater.name" . }}
+  namespace: {{ quote .Release.Namespace }}
   labels:
     {{- include "headwater.labels" . | nindent 4 }}
 spec:

@@ -5,6 +5,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "headwater.name" . }}-initial-policy
+  namespace: {{ quote .Release.Namespace }}
   labels:
     {{- include "headwater.labels" . | nindent 4 }}
 data:

@@ -4,6 +4,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ $name }}
+  namespace: {{ quote .Release.Namespace }}
   labels:
     {{- include "headwater.labels" . | nindent 4 }}
     {{- with .Values.serviceMonitor.labels }}

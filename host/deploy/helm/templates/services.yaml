@@ -3,6 +3,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "headwater.name" . }}
+  namespace: {{ quote .Release.Namespace }}
   labels:
     {{- include "headwater.labels" . | nindent 4 }}
   {{- with .Values.service.annotations }}
@@ -21,6 +22,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "headwater.name" . }}-peers
+  namespace: {{ quote .Release.Namespace }}
   labels:
     {{- include "headwater.labels" . | nindent 4 }}
 spec:

@@ -16,6 +16,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ include "headwater.name" . }}
+  namespace: {{ quote .Release.Namespace }}
   labels:
     {{- include "headwater.labels" . | nindent 4 }}
 spec:
@@ -124,7 +125,10 @@ spec:
           configMap: { name: {{ include "headwater.name" . }}-initial-policy }
         {{- end }}
   volumeClaimTemplates:
-    - metadata:
+    # The API server adds apiVersion and kind, so without them Argo CD would always see a difference.
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
       spec:
         {{- include "headwater.claimSpec" . | nindent 8 }}

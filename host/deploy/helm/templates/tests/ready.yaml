@@ -4,10 +4,11 @@ apiVersion: v1
 kind: Pod
 metadata:
   name: {{ $name }}-test
+  namespace: {{ quote .Release.Namespace }}
   labels:
     {{- include "headwater.taskLabels" (list . "test") | nindent 4 }}
   annotations:
-    helm.sh/hook: test
+    {{- merge (dict "helm.sh/hook" "test") (.Values.podAnnotations | default dict) | toYaml | nindent 4 }}
 spec:
   {{- include "headwater.pod" . | nindent 2 }}
   restartPolicy: Never
