@@ -35,6 +35,8 @@ x-node: &node
     # For admin commands that `docker compose exec` runs.
     HEADWATER_ADMIN_URL: https://localhost:4537
     HEADWATER_CA_FILE: /etc/headwater/ca.crt
+    # For `headwater restore`, `backup` and `verify`, because the root is read-only.
+    TMPDIR: /var/lib/headwater
     AWS_ENDPOINT: http://minio:9000
     AWS_ALLOW_HTTP: "true"
     AWS_ACCESS_KEY_ID: headwater

@@ -87,13 +87,22 @@ def lost_volume(project: Project) -> None:
     creation_time = "docker volume inspect --format '{{.CreatedAt}}' " + volume
     before = project.shell(creation_time)
     project.shell("docker compose kill node2")
-    project.shell(manual.fill(manual.block(PAGE, "docker volume rm"), {"headwater_node2": volume}))
+    project.shell(manual.fill(manual.block(PAGE, "--no-deps node2"), {"headwater_node2": volume}))
     expect(project.shell(creation_time) != before, "the node kept its volume")
 
     # The cluster now needs the vote of the new node.
     project.shell("docker compose kill node1")
     project.producer.advance()
     project.shell("docker compose up --wait")
+
+
+@PART.check
+def restore(project: Project) -> None:
+    volumes = {f"headwater_{node}": f"{project.trial.name}_{node}" for node in NODES}
+    project.shell("docker compose kill node1 node2 && docker compose rm --force node1 node2")
+    project.shell(f"docker volume rm {volumes['headwater_node1']} {volumes['headwater_node2']}")
+    project.shell(manual.block(PAGE, "--dry-run"))
+    project.shell(manual.fill(manual.block(PAGE, "--yes"), volumes))
 
 
 @PART.check
