@@ -5,8 +5,9 @@ use super::recorded::Recorded;
 use headwater_metadata::{NodeId, View};
 use headwater_node_api::routes::describe_operation;
 use headwater_policy::rules::{RouteScope, route_scopes};
-use headwater_policy::{Policies, RouteVerdict, SampledRequest};
+use headwater_policy::{ClassKey, Policies, RouteVerdict, SampledRequest};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::fmt::Display;
 
 const MAX_REQUESTS: usize = 10_000;
 /// The number of operations that there are.
@@ -19,6 +20,8 @@ pub(super) struct MadeUp<'a> {
     pub request: SampledRequest,
     /// What a similar request got.
     pub verdict: RouteVerdict,
+    /// Whether it stands only for a part of the route, which another route sets apart.
+    is_part: bool,
 }
 
 /// The routes of the policy in `view`. Empty unless that is `rules`.
@@ -41,13 +44,7 @@ pub(super) fn requests<'a>(
     node: NodeId,
     gaps: &mut Vec<String>,
 ) -> Vec<MadeUp<'a>> {
-    // A route that protects a name is often never used.
-    let mut requests = Vec::new();
-    for scope in active.iter().filter(|scope| scope.rejects) {
-        for request in scope.requests() {
-            requests.push(MadeUp { scope, node, request, verdict: RouteVerdict::Reject(403, "".into()) });
-        }
-    }
+    let mut requests = rejected(active, next, node, gaps);
 
     let mut seen = HashSet::new();
     let merged = recorded.iter().filter(|it| it.class.is_merged());
@@ -60,7 +57,46 @@ pub(super) fn requests<'a>(
                 gaps.push(format!("only {MAX_REQUESTS} requests were made up from the routes"));
                 return requests;
             }
-            requests.push(MadeUp { scope, node: example.node, request, verdict: example.verdict.clone() });
+            let verdict = example.verdict.clone();
+            requests.push(MadeUp { scope, node: example.node, request, verdict, is_part: false });
+        }
+    }
+    requests
+}
+
+/// Requests for each rejecting route of the active policy, because a route that protects a name is often never used.
+fn rejected<'a>(
+    active: &'a [RouteScope],
+    next: &[RouteScope],
+    node: NodeId,
+    gaps: &mut Vec<String>,
+) -> Vec<MadeUp<'a>> {
+    let rejecting = Vec::from_iter(active.iter().filter(|scope| scope.rejects));
+    let made_up = |scope, request, is_part| MadeUp {
+        scope,
+        node,
+        request,
+        verdict: RouteVerdict::Reject(403, "".into()),
+        is_part,
+    };
+
+    let mut requests = Vec::new();
+    for &scope in &rejecting {
+        requests.extend(scope.requests().into_iter().map(|request| made_up(scope, request, false)));
+    }
+
+    // Another route may take a part of its requests, now or in the new policy.
+    let mut seen = HashSet::new();
+    seen.extend(requests.iter().map(|it| ClassKey::of(&it.request)));
+    for &scope in &rejecting {
+        for request in active.iter().chain(next).flat_map(|other| scope.requests_at_edges_of(other)) {
+            if requests.len() >= MAX_REQUESTS / 2 {
+                gaps.push("the routes overlap in too many ways to try them all".to_owned());
+                return requests;
+            }
+            if seen.insert(ClassKey::of(&request)) {
+                requests.push(made_up(scope, request, true));
+            }
         }
     }
     requests
@@ -81,40 +117,54 @@ struct Group {
     is_confirmed: bool,
 }
 
-/// A line for each route and network, unless the requests in `confirmed` show the same.
+/// A line for each route and network, unless the rejected requests in `confirmed` show the same.
 pub(super) fn lines(suspicions: Vec<Suspicion<'_>>, confirmed: &[(Effect, &SampledRequest)]) -> Vec<String> {
     let mut groups = BTreeMap::new();
-    for Suspicion { effect, made_up: MadeUp { scope, request, .. }, reason } in suspicions {
+    for Suspicion { effect, made_up: MadeUp { scope, request, is_part, .. }, reason } in suspicions {
         let operation = request.operation();
         let mut similar = confirmed.iter().filter(|it| it.0 == effect && it.1.operation() == operation);
         let is_confirmed = similar.any(|(_, request)| scope.contains(request));
 
+        let route = describe_target(&scope.path, scope.clients.as_ref());
+        let part = is_part.then(|| describe_target(request.path(), request.client()));
         let first = Group { operations: BTreeSet::new(), reason, is_confirmed };
-        let group = groups.entry((effect, &scope.path, &scope.clients)).or_insert(first);
+        let group = groups.entry((effect, route, part)).or_insert(first);
         group.operations.insert(describe_operation(operation.as_str()));
         group.is_confirmed &= is_confirmed;
     }
 
     let mut lines = Vec::new();
-    for ((effect, path, clients), group) in groups.into_iter().filter(|(_, group)| !group.is_confirmed) {
-        let operations = list_operations(group.operations);
-        let from = clients.as_ref().map(|clients| format!(" from {clients}")).unwrap_or_default();
+    for ((effect, route, part), group) in groups.iter().filter(|(_, group)| !group.is_confirmed) {
+        let target = match part {
+            None => route.clone(),
+            Some(_) if groups.contains_key(&(effect.clone(), route.clone(), None)) => continue,
+            Some(part) => format!("{part} (a part of {route})"),
+        };
+        let operations = list_operations(&group.operations);
         let remark = match effect {
             Effect::Admits => "which are rejected now",
             _ => "which a merged class may include",
         };
-        lines.push(format!("{} {operations} `{path}`{from}, {remark}: {}", effect.verb(), group.reason));
+        lines.push(format!("{} {operations} {target}, {remark}: {}", effect.verb(), group.reason));
     }
     limit_lines(lines, "changes")
 }
 
+/// Such as `` `/audit/` from 10.2.0.0/24``.
+fn describe_target(path: &str, clients: Option<impl Display>) -> String {
+    match clients {
+        Some(clients) => format!("`{path}` from {clients}"),
+        None => format!("`{path}`"),
+    }
+}
+
 /// Such as `appends to, creates of and deletes of`.
-fn list_operations(operations: BTreeSet<String>) -> String {
+fn list_operations(operations: &BTreeSet<String>) -> String {
     if operations.len() == OPERATIONS {
         return "all requests for".to_owned();
     }
 
-    let list = Vec::from_iter(operations).join(", ");
+    let list = Vec::from_iter(operations.iter().map(String::as_str)).join(", ");
     match list.rsplit_once(", ") {
         Some((others, last)) => format!("{others} and {last}"),
         None => list,

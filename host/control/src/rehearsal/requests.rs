@@ -26,7 +26,7 @@ struct Report<'a> {
     older: Groups,
     admitted: Groups,
     details: Groups,
-    /// The recorded requests that would stop or start working.
+    /// The recorded requests that would stop working.
     confirmed: Vec<(Effect, &'a SampledRequest)>,
     suspicions: Vec<Suspicion<'a>>,
 }
@@ -98,13 +98,12 @@ impl<'a> Report<'a> {
             Change::Rejected(reason) => {
                 changes.newly_rejected += 1;
                 if worse.is_none() {
-                    self.details.add(Effect::RejectsAgain, &recorded, &reason);
+                    self.older.add(Effect::RejectsAgain, &recorded, &reason);
                 }
             }
             Change::Admitted(reason) => {
                 changes.newly_admitted += 1;
                 self.admitted.add(Effect::Admits, &recorded, &reason);
-                self.confirmed.push((Effect::Admits, recorded.request));
             }
             Change::SentElsewhere(way) => {
                 changes.sent_elsewhere += 1;

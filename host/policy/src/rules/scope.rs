@@ -6,7 +6,7 @@ use crate::routing::{ClassKey, Operation, SampledRequest};
 use crate::trial::Trial;
 use headwater_metadata::canonical_prefix;
 use headwater_metadata::decision::Config;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 const MADE_UP_SEGMENT: &str = "example";
 
@@ -49,13 +49,46 @@ impl RouteScope {
 
     /// A request for each of its operations.
     pub fn requests(&self) -> Vec<SampledRequest> {
+        self.requests_for(&self.example_name(), self.first_client())
+    }
+
+    /// Requests for the parts into which `other` may divide it: for the names of both, from the first address of the
+    /// other's network and from the first one after it.
+    pub fn requests_at_edges_of(&self, other: &RouteScope) -> Vec<SampledRequest> {
+        if !may_overlap(&self.path, &other.path) {
+            return Vec::new();
+        }
+
+        let mut clients = match &other.addresses {
+            Some(addresses) => vec![Some(*addresses.start()), next_address(*addresses.end())],
+            None => Vec::new(),
+        };
+        clients.retain(|client| client.is_some() && self.has_client(*client));
+        if other.has_client(self.first_client()) && !clients.contains(&self.first_client()) {
+            clients.push(self.first_client());
+        }
+        if clients.is_empty() {
+            return Vec::new();
+        }
+
+        let name = self.name_like(&other.name_like(&self.example_name()));
+        clients.into_iter().flat_map(|client| self.requests_for(&name, client)).collect()
+    }
+
+    fn requests_for(&self, name: &str, client: Option<IpAddr>) -> Vec<SampledRequest> {
+        self.operations.iter().map(|operation| SampledRequest::made_up(*operation, name, client)).collect()
+    }
+
+    fn example_name(&self) -> String {
         let mut name = self.path.replace('*', MADE_UP_SEGMENT);
         if name.ends_with('/') {
             name += MADE_UP_SEGMENT;
         }
+        name
+    }
 
-        let client = self.addresses.as_ref().map(|addresses| *addresses.start());
-        self.operations.iter().map(|operation| SampledRequest::made_up(*operation, &name, client)).collect()
+    fn first_client(&self) -> Option<IpAddr> {
+        self.addresses.as_ref().map(|addresses| *addresses.start())
     }
 
     /// Whether a request meets the conditions.
@@ -75,7 +108,7 @@ impl RouteScope {
         // Two networks only overlap if one contains the other.
         let mut client = example.client();
         if !self.has_client(client) {
-            let first = *self.addresses.as_ref()?.start();
+            let first = self.first_client()?;
             if !class.clients?.contains(first) {
                 return None;
             }
@@ -106,5 +139,18 @@ impl RouteScope {
         segments.push(given.next().filter(|segment| segment.starts_with(start)).unwrap_or(start));
         segments.extend(given);
         segments.join("/")
+    }
+}
+
+/// False if no name can match both. It allocates nothing, because it runs for each pair of routes.
+fn may_overlap(first: &str, second: &str) -> bool {
+    let mut pairs = first.split_inclusive('/').zip(second.split_inclusive('/'));
+    pairs.all(|(a, b)| a.starts_with(b) || b.starts_with(a) || a.starts_with('*') || b.starts_with('*'))
+}
+
+fn next_address(address: IpAddr) -> Option<IpAddr> {
+    match address {
+        IpAddr::V4(address) => Some(Ipv4Addr::from_bits(address.to_bits().checked_add(1)?).into()),
+        IpAddr::V6(address) => Some(Ipv6Addr::from_bits(address.to_bits().checked_add(1)?).into()),
     }
 }

@@ -144,10 +144,10 @@ fn newly_admitted_requests_give_a_warning() {
             let line = format!("policy activate {policy} --check --dry-run");
             let output = expect_on(&cluster, 1, &line, 0, &["rehearsal passed", &warning]).await.unwrap();
             assert!(!output.stdout.contains("breaks nothing"), "{output:?}");
-            assert_eq!(output.stdout.matches("admits").count(), 1, "{output:?}");
             output.stdout
         };
-        admits("least-ratio", "deletes of `/audit/`").await;
+        let report = admits("least-ratio", "deletes of `/audit/`").await;
+        assert_eq!(report.matches("admits").count(), 1, "{report}");
 
         for host in [5, 6] {
             let client = Ipv4Addr::new(10, 2, 0, host);
@@ -157,6 +157,8 @@ fn newly_admitted_requests_give_a_warning() {
         for policy in ["least-ratio", "native"] {
             let report = admits(policy, "deletes of `/audit/` from 10.2.0.0/24").await;
             assert!(report.contains("  requests: 2 newly admitted, 2 unchanged\n"), "{report}");
+            // The recorded clients do not hide that the route is lost for all.
+            assert!(report.contains("admits deletes of `/audit/`, which"), "{report}");
         }
 
         let preview = post(&cluster, "least-ratio/preview", json!({}), 200).await;
@@ -171,6 +173,56 @@ fn newly_admitted_requests_give_a_warning() {
         // The last step knows of the warnings of the earlier ones.
         let last = post(&cluster, "rules/rehearse?step=00-0.0-0", json!({}), 200).await;
         assert!(last["passed"] == true && !breaks_nothing(&last), "{last}");
+    });
+}
+
+#[test]
+fn a_route_that_is_lost_in_part_gives_a_warning() {
+    run(async {
+        let office = "[[route]]\nprefix = '/ledger/'\nclients = ['10.0.0.0/24']\naction = 'redirect'\n";
+        let ledger = rejecting("prefix = '/ledger/'\nclients = ['10.0.0.0/8']");
+        let narrower = rejecting("prefix = '/ledger/'\nclients = ['10.0.0.0/16']");
+        let drafts = "[[route]]\npattern = '/*/drafts/'\noperations = ['delete']\naction = 'redirect'\n";
+        let cluster = with_rules(196, 1, &format!("{office}{ledger}{AUDIT}")).await;
+        place(&cluster, "/a").await;
+
+        let in_ledger = "(a part of `/ledger/` from 10.0.0.0/8), which are rejected now: 403 closed";
+        for (config, expected) in [
+            (format!("{AUDIT}{office}{ledger}"), None),
+            (
+                format!("{office}{AUDIT}"),
+                Some(format!("all requests for `/ledger/example` from 10.0.1.0 {in_ledger}")),
+            ),
+            (
+                format!("{office}{narrower}{AUDIT}"),
+                Some(format!("all requests for `/ledger/example` from 10.1.0.0 {in_ledger}")),
+            ),
+            (
+                format!("{office}{ledger}{drafts}{AUDIT}"),
+                Some(
+                    "deletes of `/audit/drafts/` (a part of `/audit/`), which are rejected now: 403 kept"
+                        .into(),
+                ),
+            ),
+        ] {
+            let rehearsal = rehearse(&cluster, &config).await;
+            assert_eq!(breaks_nothing(&rehearsal), expected.is_none(), "{rehearsal}");
+            let warning = expected.map(|requests| format!("the policy admits {requests}"));
+            assert_eq!(texts(&rehearsal["warnings"]), Vec::from_iter(warning), "{config}");
+        }
+    });
+}
+
+#[test]
+fn rejecting_a_client_again_after_a_rollback_gives_a_warning() {
+    run(async {
+        let cluster = with_rules(197, 1, "").await;
+        append("/a".into(), BACKEND).record_as(&cluster, &Action::Reject(403, "closed".into()));
+
+        let rehearsal = rehearse(&cluster, &rejecting("prefix = '/a'")).await;
+        let warning = "the policy rejects appends to `/a` from 10.0.0.1 again: 403 closed";
+        assert_eq!(texts(&rehearsal["warnings"]), [warning]);
+        assert!(rehearsal["passed"] == true && !breaks_nothing(&rehearsal), "{rehearsal}");
     });
 }
 
