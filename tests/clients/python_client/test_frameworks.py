@@ -178,6 +178,15 @@ async def append(message, names, **options):
         await asyncio.gather(*(client.append(name, message) for name in names))
 
 # As testing.md says.
+def acknowledge(request):
+    return httpx.Response(204, headers={key: value for key, value in request.headers.items() if key == "stream-closed"})
+
+with respx.mock, Headwater(url, token=token, batch_delay=None) as unbatched:
+    respx.put().respond(201, headers={"Stream-Next-Offset": "0"})
+    appends = respx.post().mock(side_effect=acknowledge)
+    unbatched.write(name, iter(["mocked"]))
+    assert b"mocked" in b"".join(call.request.content for call in appends.calls)
+
 results = '{"index":0,"status":204}\\n{"index":1,"status":204}\\n'
 with respx.mock:
     batches = respx.post(path__regex="/__ds/appends$").respond(text=results, content_type="application/x-ndjson")
@@ -193,6 +202,13 @@ with tempfile.TemporaryDirectory() as directory:
             assert (len(cassette), cassette.play_count) == (1, plays)
 
 assert streams.history(name).messages == ["recorded"]
+
+# Closing a client just after a read must leave no task behind, which asyncio would report.
+streams.write(name + "/finished", iter(["a"]))
+with tempfile.TemporaryDirectory() as directory:
+    for _ in range(10):
+        with vcr.use_cassette(f"{directory}/cassette.yaml"), Headwater(url, token=token) as reader:
+            assert list(reader.read(name + "/finished")) == ["a"]
 """
 
 

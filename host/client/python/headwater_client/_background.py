@@ -64,11 +64,20 @@ class Background:
 
     async def _shut_down(self) -> None:
         await self.client.aclose()
-        calls = asyncio.all_tasks() - {asyncio.current_task()}
+        calls = _other_tasks()
         for call in calls:
             call.cancel()
         await asyncio.gather(*calls, return_exceptions=True)
         await self._loop.shutdown_asyncgens()
+
+        # A read leaves httpx's nested generators, each of which a further task closes.
+        await asyncio.sleep(0)
+        while finalizers := _other_tasks():
+            await asyncio.wait(finalizers)
+
+
+def _other_tasks() -> set[asyncio.Task[Any]]:
+    return {task for task in asyncio.all_tasks() if task is not asyncio.current_task()}
 
 
 class _ThreadPerCall(ThreadPoolExecutor):
