@@ -5,7 +5,8 @@
 //! the rest get it, because a shell that waits for a program neither forwards a signal nor exits.
 //!
 //! A process that starts after the signal is probably a cleanup, which the signal would end. It gets the signal only
-//! after the whole grace period, and not at all if it starts after the deadline.
+//! after the whole grace period. If the deadline has spared one, its successors get the signal a grace period later,
+//! because it may be a step of a loop that nothing else would end.
 
 use super::processes::Process;
 use rustix::process::{Pid, Signal, getpgid, getpgrp, getpid, kill_process};
@@ -19,6 +20,8 @@ pub struct Delivery {
     grace: Duration,
     /// Half of the grace period after the first step.
     deadline: Option<Duration>,
+    /// When the last processes get the signal. Known from the deadline on.
+    end: Option<Duration>,
     turns: HashMap<Pid, Turn>,
 }
 
@@ -31,7 +34,7 @@ enum Turn {
 
 impl Delivery {
     pub fn new(signal: Signal, has_reached_group: bool, grace: Duration) -> Delivery {
-        Delivery { signal, has_reached_group, grace, deadline: None, turns: HashMap::new() }
+        Delivery { signal, has_reached_group, grace, deadline: None, end: None, turns: HashMap::new() }
     }
 
     /// Signals the processes whose turn it is, and returns whether the delivery is complete.
@@ -41,7 +44,7 @@ impl Delivery {
         for pid in self.take_due(processes, command, now) {
             send_signal(pid, self.signal, self.has_reached_group);
         }
-        self.is_complete(processes, now)
+        self.is_complete(now)
     }
 
     fn take_due(&mut self, processes: &[Process], command: Option<Pid>, now: Duration) -> Vec<Pid> {
@@ -49,32 +52,37 @@ impl Delivery {
             self.turns.extend(processes.iter().map(|process| (process.id, Turn::AfterParent)));
         }
         let deadline = *self.deadline.get_or_insert(now + self.grace / 2);
+        let latest = deadline + self.grace;
 
         let mut due = Vec::new();
+        let mut has_spared = false;
         for process in processes {
-            if now < deadline {
-                self.turns.entry(process.id).or_insert(Turn::At(now + self.grace));
-            }
             let is_next = match command {
                 Some(command) => process.id == command,
                 None => process.parent == getpid(),
             };
-            let is_due = match self.turns.get(&process.id) {
-                Some(Turn::AfterParent) => is_next || now >= deadline,
-                Some(Turn::At(time)) => now >= *time,
-                Some(Turn::Served) | None => false,
+            let turn = self.turns.entry(process.id).or_insert(Turn::At(latest.min(now + self.grace)));
+            let is_due = match *turn {
+                Turn::AfterParent => is_next || now >= deadline,
+                Turn::At(time) => now >= time,
+                Turn::Served => continue,
             };
             if is_due {
-                self.turns.insert(process.id, Turn::Served);
+                *turn = Turn::Served;
                 due.push(process.id);
+            } else {
+                has_spared = true;
             }
+        }
+
+        if now >= deadline {
+            self.end.get_or_insert(if has_spared { latest } else { now });
         }
         due
     }
 
-    fn is_complete(&self, processes: &[Process], now: Duration) -> bool {
-        let is_waiting = |process: &Process| matches!(self.turns.get(&process.id), Some(Turn::At(_)));
-        self.deadline.is_some_and(|deadline| now >= deadline) && !processes.iter().any(is_waiting)
+    fn is_complete(&self, now: Duration) -> bool {
+        self.end.is_some_and(|end| now >= end)
     }
 }
 
@@ -107,7 +115,7 @@ mod tests {
             let now = Duration::from_secs(second);
             let due = delivery.take_due(&processes, command, now);
             signals.extend(due.iter().map(|pid| (pid.as_raw_pid(), second)));
-            if delivery.is_complete(&processes, now) {
+            if delivery.is_complete(now) {
                 return (signals, second);
             }
         }
@@ -124,7 +132,12 @@ mod tests {
     fn a_process_that_starts_after_the_signal_has_the_whole_grace_period() {
         for command_exits_at in [2, 60] {
             let signals = stop(&[(3, 1), (4, 4), (5, 6)], command_exits_at);
-            assert_eq!(signals, (vec![(2, 0), (3, 11), (4, 14)], 14));
+            assert_eq!(signals, (vec![(2, 0), (3, 11), (4, 14), (5, 15)], 15));
         }
+    }
+
+    #[test]
+    fn a_cleanup_that_starts_after_the_deadline_is_left_alone() {
+        assert_eq!(stop(&[(3, 0), (4, 6)], 60), (vec![(2, 0), (3, 5)], 5));
     }
 }
