@@ -2,8 +2,10 @@
 //! accepts local clients, except other origins' pages and webhooks, through which a remote party could reach it.
 
 use crate::Problem;
+use headwater_node_auth::{Identity, Refusal};
+use headwater_node_http::ClientAddress;
 use headwater_node_protocol::fields;
-use http::{HeaderMap, HeaderName, Method, StatusCode, header};
+use http::{HeaderMap, HeaderName, Method, Request, StatusCode, header};
 use std::net::IpAddr;
 use subtle::ConstantTimeEq;
 
@@ -44,6 +46,23 @@ pub fn check_reader(
     match *method {
         Method::GET => Ok(()),
         _ => Err(Problem::new(StatusCode::FORBIDDEN, "this token is read-only")),
+    }
+}
+
+/// Describes, for the log, a request that has failed these checks.
+pub fn refusal<'a, B>(request: &'a Request<B>, problem: &Problem) -> Refusal<'a> {
+    let identity = match fields::bearer(request.headers()) {
+        _ if problem.status() == StatusCode::FORBIDDEN => Identity::ADMIN_READER,
+        Some(bearer) => Identity::of_bearer(bearer),
+        None => Identity::MISSING,
+    };
+
+    Refusal {
+        identity,
+        cause: problem.detail().to_owned(),
+        method: request.method(),
+        path: request.uri().path(),
+        client: request.extensions().get::<ClientAddress>().map(|client| client.0),
     }
 }
 

@@ -5,8 +5,9 @@ use crate::state::RouterState;
 use crate::{AdminState, Problem, readiness, routes};
 use axum::Router;
 use headwater_env::{BoxFuture, Env, Listener};
+use headwater_node_auth::RefusalLog;
 use headwater_node_http::connection::{self, Executor, Handlers, Timeouts};
-use headwater_node_http::{AdminService, Body, PublicAdmin};
+use headwater_node_http::{AdminService, Body, ClientAddress, PublicAdmin};
 use http::{HeaderValue, Request, Version, header};
 use http_body_util::BodyExt;
 use hyper_util::server::conn::auto::Builder;
@@ -47,6 +48,7 @@ impl Settings {
             env,
             token: self.token.map(Arc::from),
             read_token: self.read_token.map(Arc::from),
+            refusals: Arc::new(RefusalLog::new("refused an admin request")),
             client_timeout: self.client_timeout,
             node: Arc::default(),
             vote_gate: Arc::default(),
@@ -95,8 +97,8 @@ impl Admin {
         // They end with the listener, because a process can outlive its node.
         let mut connections = tokio::task::JoinSet::new();
         while let Ok(permit) = permits.clone().acquire_owned().await {
-            let socket = match listener.accept().await {
-                Ok((socket, _)) => socket,
+            let (socket, client) = match listener.accept().await {
+                Ok((socket, remote)) => (socket, ClientAddress(remote.ip().to_canonical())),
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept admin connection");
                     env.clock.sleep(ACCEPT_RETRY_DELAY).await;
@@ -109,7 +111,7 @@ impl Admin {
             let builder = builder.clone();
             while connections.try_join_next().is_some() {}
             connections.spawn(async move {
-                let requests = |request| service(with_host(request));
+                let requests = |request| service(with_client(with_host(request), client));
                 let handlers = Handlers { requests, refusals: Problem::unreadable };
                 // Never signalled: the admin API stays available while the node shuts down.
                 let (_sender, shutdown) = watch::channel(false);
@@ -135,5 +137,10 @@ fn with_host<B>(mut request: Request<B>) -> Request<B> {
     if let Some(host) = authority.and_then(|authority| HeaderValue::try_from(authority.as_str()).ok()) {
         request.headers_mut().insert(header::HOST, host);
     }
+    request
+}
+
+fn with_client<B>(mut request: Request<B>, client: ClientAddress) -> Request<B> {
+    request.extensions_mut().insert(client);
     request
 }

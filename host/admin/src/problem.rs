@@ -56,6 +56,10 @@ impl Problem {
         self.status
     }
 
+    pub(crate) fn detail(&self) -> &str {
+        &self.detail
+    }
+
     /// Builds the HTTP response.
     pub fn answer(&self) -> Response<Body> {
         self.encode().map(Body::new)

@@ -79,9 +79,14 @@ impl RouteTable {
 }
 
 async fn admit(State(state): State<RouterState>, request: Request) -> Result<Request, Problem> {
-    access::check(state.token.as_deref(), request.headers()).or_else(|problem| {
+    let authorized = access::check(state.token.as_deref(), request.headers()).or_else(|problem| {
         access::check_reader(state.read_token.as_deref(), request.method(), request.headers(), problem)
-    })?;
+    });
+    if let Err(problem) = authorized {
+        state.refusals.record(state.env.clock.monotonic(), &access::refusal(&request, &problem));
+        return Err(problem);
+    }
+
     state.node()?;
     Ok(request)
 }

@@ -9,6 +9,7 @@ use arc_swap::ArcSwapOption;
 use headwater_env::Env;
 use headwater_metadata::NodeId;
 use headwater_node_api::Phase;
+use headwater_node_auth::RefusalLog;
 use headwater_node_control::Controller;
 use headwater_node_http::Frontend;
 use headwater_node_peer::PeerClient;
@@ -64,6 +65,7 @@ pub struct RouterState {
     pub token: Option<Arc<str>>,
     /// Permits only GET.
     pub read_token: Option<Arc<str>>,
+    pub refusals: Arc<RefusalLog>,
     pub client_timeout: Duration,
     /// Empty until Raft has started.
     pub node: Arc<ArcSwapOption<AdminState>>,

@@ -4,6 +4,7 @@ use crate::app_token::AppToken;
 use crate::cache::{Cache, is_equal};
 use crate::freshness::Freshness;
 use crate::grant::{Denial, Grant, Holder};
+use crate::identity::Identity;
 use crate::jwks::{Jwks, JwksSource, KeyFile};
 use crate::jwt::{self, JwtOptions};
 use crate::rate::{Limiter, Limiters};
@@ -133,6 +134,30 @@ impl Authenticator {
             Denial::RateLimited(_) => &self.counters.rate_limited,
             Denial::Unavailable(_) => &self.counters.unavailable,
         });
+    }
+
+    /// Identifies the bearer token of a denied request, and gives the cause for the log, which may learn more than
+    /// the client.
+    pub fn explain_bearer(&self, text: &str, denial: &Denial) -> (Identity, String) {
+        if AppToken::find(&self.options.app_tokens, text).is_some() {
+            return (Identity::APP, denial.to_string());
+        }
+
+        let was_accepted = self.cache.get(text.as_bytes()).is_some();
+        let is_genuine = was_accepted || *denial == Denial::Expired || denial.is_authenticated();
+        let identity = Identity { is_genuine, ..Identity::of_bearer(text) };
+
+        if was_accepted && *denial == Denial::UNKNOWN {
+            return (identity, "the token was revoked".to_owned());
+        }
+        (identity, denial.to_string())
+    }
+
+    /// Like [`Authenticator::explain_bearer`], for the signature of a URL.
+    pub fn explain_url(&self, signature: &str, denial: &Denial) -> (Identity, String) {
+        let identity =
+            Identity { is_genuine: denial.is_authenticated(), ..Identity::of_signature(signature) };
+        (identity, denial.to_string())
     }
 
     /// Whether this node can check every kind of credential.

@@ -108,4 +108,9 @@ impl Denial {
     pub(crate) const fn invalid(cause: &'static str) -> Denial {
         Denial::Invalid(Cow::Borrowed(cause))
     }
+
+    /// Whether only a valid credential can be denied in this way.
+    pub(crate) fn is_authenticated(&self) -> bool {
+        matches!(self, Denial::Forbidden(_) | Denial::Close | Denial::RateLimited(_))
+    }
 }

@@ -11,6 +11,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use headwater_metadata::sha256;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde_json::{Map, Value};
 use std::sync::Arc;
 
 const MAX_BYTES: usize = 16 << 10;
@@ -92,6 +93,20 @@ fn signed_payload<'k>(text: &str, keys: &'k [Arc<Key>]) -> Result<(&'k Arc<Key>,
                 .unwrap_or(false)
     };
     Ok((keys.iter().find(has_signed).ok_or(UNKNOWN_KEY)?, decode(payload)?))
+}
+
+/// The claims of a text that has the form of a JWT. Anyone can write them.
+pub fn unverified_claims(text: &str) -> Option<Map<String, Value>> {
+    let payload = text.split('.').nth(1).filter(|payload| payload.len() <= MAX_BYTES)?;
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(payload).ok()?).ok()
+}
+
+/// The subject of a JWT, or else its id.
+pub fn name(claims: &Map<String, Value>) -> Option<String> {
+    match claims.get("sub").or(claims.get("jti"))? {
+        Value::String(text) => Some(text.clone()),
+        other => Some(other.to_string()),
+    }
 }
 
 fn millis(seconds: f64) -> u64 {

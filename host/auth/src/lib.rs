@@ -6,6 +6,7 @@
 //! - `freshness`: bounds how old a node's knowledge of revocations is
 //! - `jwks`, `algorithm`, `claims`: the keys of the JWT issuer, and the contents of its JWTs
 //! - `cache`, `rate`: verified credentials and rate limits
+//! - `refusals`, `identity`: the log of refused requests, and how it names their credentials
 
 mod algorithm;
 mod app_token;
@@ -14,11 +15,13 @@ mod cache;
 mod claims;
 mod freshness;
 mod grant;
+mod identity;
 mod jwks;
 mod jwt;
 #[cfg(test)]
 mod jwt_test;
 mod rate;
+mod refusals;
 mod scope;
 pub mod signature;
 pub mod token;
@@ -26,8 +29,10 @@ pub mod token;
 pub use app_token::AppToken;
 pub use authenticator::{Authenticator, Loaded, Options};
 pub use grant::{Denial, Grant, Holder};
+pub use identity::Identity;
 pub use jwks::{JwksSource, KeyFile};
 pub use jwt::JwtOptions;
+pub use refusals::{Refusal, RefusalLog};
 pub use scope::{Permission, Prefix, Scope};
 
 headwater_env::counters! {

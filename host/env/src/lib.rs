@@ -12,6 +12,7 @@ mod disk;
 #[allow(clippy::disallowed_methods, reason = "fail points have no `Env`")]
 pub mod faults;
 mod histogram;
+mod log_limit;
 mod outage;
 mod page_cache;
 #[allow(clippy::disallowed_methods, reason = "implements `Env` on the operating system")]
@@ -34,6 +35,8 @@ pub use counters::{add, count, raise};
 pub use disk::{Disk, DiskFile, FlushFailed, Folder, Lock, is_flush_failure};
 #[doc(hidden)]
 pub use histogram::{Histogram, HistogramSnapshot};
+#[doc(hidden)]
+pub use log_limit::{LogBudget, LogLimit};
 #[doc(hidden)]
 pub use outage::Outage;
 pub use page_cache::limit_disk_reads;

@@ -56,5 +56,5 @@ pub use frontend::{Dependencies, Frontend, starting};
 pub use observation::{RequestLatency, Traffic};
 pub use process::ProcessRoutes;
 pub use process::probe::{Probe, ProbeCheck, StartedFlag};
-pub use process::public_admin::{AdminService, PublicAdmin};
+pub use process::public_admin::{AdminService, ClientAddress, PublicAdmin};
 pub use settings::{Routing, Settings};

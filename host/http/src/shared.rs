@@ -15,7 +15,7 @@ use crate::settings::Settings;
 use arc_swap::ArcSwapOption;
 use headwater_env::{Env, count};
 use headwater_metadata::NodeId;
-use headwater_node_auth::Authenticator;
+use headwater_node_auth::{Authenticator, RefusalLog};
 use headwater_node_peer::{Peers, Watermarks};
 use headwater_node_stream::{Log, Streams};
 use headwater_node_subscriptions::Subscriptions;
@@ -46,6 +46,7 @@ pub struct Shared {
     pub settings: Settings,
     /// `None` with `--auth none`.
     pub auth: Option<Arc<Authenticator>>,
+    pub refusals: RefusalLog,
     /// The streams of the current session, if there is one.
     pub streams: ArcSwapOption<Streams>,
     pub capacity: Capacity,

@@ -31,6 +31,7 @@ mod probes;
 mod public_admin;
 mod quotas;
 mod redirects;
+mod refusals;
 mod removal;
 mod request_ids;
 mod restore;

@@ -134,7 +134,10 @@ fn a_first_start_serves_public_urls_and_logs_no_warning() {
         ensure!(second.log().contains("headwater-data is in use by another process"), "{}", second.log());
         let log = node.log();
         ensure!(log.contains("serving") && !log.contains("ERROR"), "{log}");
-        for warning in log.lines().filter(|line| line.contains("WARN")) {
+        let warnings = log.lines().filter(|line| line.contains("WARN"));
+        let (refusals, others): (Vec<_>, Vec<_>) = warnings.partition(|line| line.contains("WARN refused a"));
+        ensure!(refusals.len() == 4, "expected a line for each refused request above: {log}");
+        for warning in others {
             // A busy machine causes these, and not the start.
             let is_about_speed = ["slow", "stalled", "are late"].iter().any(|word| warning.contains(word));
             ensure!(is_about_speed, "{log}");

@@ -4,9 +4,11 @@
 
 mod credential;
 mod outage;
+mod refusal;
 mod response;
 
 pub use credential::Credential;
+pub use refusal::{record_denial, record_refused_worker};
 pub use response::{pace_uncompressed, protect};
 
 use crate::body::Body;

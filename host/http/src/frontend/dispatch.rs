@@ -47,8 +47,7 @@ impl Frontend {
             true => Some(path.into()),
             false => spelling::effective_name(&self.shared.log.view(), head.uri.path()).ok(),
         };
-        let connection = self.connection.as_deref();
-        let input = PolicyInput { shared: &self.shared, sender, connection, head, path };
+        let input = PolicyInput { path, ..self.input(sender, head) };
 
         if let Some((root, rest)) = name.as_deref().and_then(|name| split_reserved(name, head.uri.path())) {
             observation.set_kind(RequestKind::Reserved);

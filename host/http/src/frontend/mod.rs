@@ -22,7 +22,7 @@ use crate::shared::{Padded, Shared};
 use arc_swap::ArcSwapOption;
 use headwater_env::Env;
 use headwater_metadata::NodeId;
-use headwater_node_auth::Authenticator;
+use headwater_node_auth::{Authenticator, RefusalLog};
 use headwater_node_peer::{Peers, Watermarks};
 use headwater_node_stream::{Log, Streams};
 use headwater_node_subscriptions::Subscriptions;
@@ -96,6 +96,7 @@ impl Dependencies {
             env,
             settings,
             auth,
+            refusals: RefusalLog::new("refused a request"),
             streams: ArcSwapOption::empty(),
             capacity,
             admission: Admission::default(),

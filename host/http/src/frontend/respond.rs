@@ -12,6 +12,7 @@ use crate::observation::Observation;
 use crate::process::probe::Probe;
 use crate::request::present::Present;
 use crate::request::{Sender, is_event_source, loggable_target, user_agent, wants_events};
+use crate::route::PolicyInput;
 use crate::upload::Source;
 use crate::{access, cors, response};
 use futures_util::future::Either;
@@ -132,9 +133,15 @@ impl Frontend {
         !self.shared.log.view().is_open_name(path) && !batch::is_batch_path(path)
     }
 
+    /// A request and its origin, with the path as it was sent.
+    pub(crate) fn input<'a>(&'a self, sender: Sender, head: &'a request::Parts) -> PolicyInput<'a> {
+        let connection = self.connection.as_deref();
+        PolicyInput { shared: &self.shared, sender, connection, head, path: head.uri.path() }
+    }
+
     fn error_response(&self, mut problem: Problem, sender: Sender, head: &request::Parts) -> Response<Body> {
         if let (Some(auth), Some(denial)) = (&self.shared.auth, problem.denial()) {
-            auth.record(denial);
+            access::record_denial(auth, self.input(sender, head), denial);
         }
 
         if (problem.is_retryable() || problem.is_throttled()) && is_event_source(head) {

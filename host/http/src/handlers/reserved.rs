@@ -1,7 +1,7 @@
 //! Authorizes requests to `{root}/__ds/…` and selects their handler.
 
 use super::{action, batch, listing, signed_url, subscriptions, usage};
-use crate::access::{Credential, Gate};
+use crate::access::{self, Credential, Gate};
 use crate::body::Body;
 use crate::capacity::Origin;
 use crate::error::Problem;
@@ -83,6 +83,11 @@ pub async fn handle(
         }
         _ => subscriptions::Reserved { shared, head, root }.handle(rest, exchange).await,
     };
+
+    // Subscriptions have their own form of errors.
+    if result.as_ref().is_ok_and(|response| response.status() == StatusCode::UNAUTHORIZED) {
+        access::record_refused_worker(input);
+    }
 
     // A change has already taken effect, so only a read can be refused.
     let bytes = result.as_ref().map_or(0, |response| Origin::Local.memory_of(response));

@@ -8,14 +8,16 @@ use crate::capacity::ALLOWANCE;
 use crate::capacity::Abort;
 use crate::error::{Problem, RETRY_AFTER};
 use crate::frontend::Frontend;
-use crate::request::check_target;
+use crate::request::{Sender, check_target};
 use crate::response::{CROSS_ORIGIN_RESOURCE_POLICY, NO_STORE};
 use headwater_env::BoxFuture;
 use headwater_node_protocol::headers::{check_framing, names};
 use headwater_node_protocol::public_admin::{ADMIN, API, PREFIX};
+use headwater_policy::RequestSource;
 use http::{HeaderValue, Method, Request, Response, Uri, header, request};
 use http_body::Body as _;
 use hyper::body::Incoming;
+use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -28,6 +30,10 @@ const TOO_MANY_BODIES: &str = "too many uploads to the admin API are in progress
 
 /// Responds as the admin listener does.
 pub type AdminService = dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<Body>> + Send + Sync;
+
+/// The extension of an admin request that holds the address of its client.
+#[derive(Clone, Copy)]
+pub struct ClientAddress(pub IpAddr);
 
 /// A handle to the admin API. It is weak, because that API owns the frontend.
 #[derive(Clone)]
@@ -85,6 +91,9 @@ impl PublicAdmin {
         let Some(service) = self.service.upgrade() else {
             return Err(Problem::unavailable("the node is stopping, or is standing by", RETRY_AFTER));
         };
+        if let Some(client) = frontend.as_ref().and_then(|it| it.input(Sender::Client, &head).client()) {
+            head.extensions.insert(ClientAddress(client));
+        }
         head.uri = without_prefix(&head.uri).expect("the rest of an admin path is a valid target");
         let mut response = service(Request::from_parts(head, body)).await;
 
