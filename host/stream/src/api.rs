@@ -168,7 +168,7 @@ pub enum StreamError {
     #[error("the stream is deleted and kept for its forks")]
     Deleted,
     /// The name is taken by a stream with another configuration.
-    #[error("the stream exists with another configuration ({what} differs)")]
+    #[error("the stream exists with another configuration ({what} differs){}", mismatch_remedy(.what))]
     ConfigMismatch {
         /// What differs.
         what: &'static str,
@@ -303,4 +303,16 @@ impl StreamError {
     pub(crate) fn unavailable(reason: &'static str) -> StreamError {
         StreamError::Unavailable { reason, retry_after: Duration::from_secs(1) }
     }
+}
+
+/// What differs if a create names other retention limits than its stream has.
+pub(crate) const RETENTION_HEADERS: &str = "Headwater-Retain-Age or Headwater-Retain-Bytes";
+
+/// Only retention can be changed after a create, so only there can an unchanged request begin to fail.
+fn mismatch_remedy(what: &str) -> &'static str {
+    if what != RETENTION_HEADERS {
+        return "";
+    }
+    ": the retention limits differ, perhaps because an operator has changed them. Omit both headers to accept the \
+     stream's limits"
 }

@@ -38,7 +38,15 @@ pub async fn retain(
         let current = decode::<Stream>(&body)?.retention;
         limits = RetentionRequest { age: limits.age.or(current.age), bytes: limits.bytes.or(current.bytes) };
     }
-    client.submit(&format!("{}/retention", paths::admin_stream(name)), &limits).await
+
+    let changed = client.submit(&format!("{}/retention", paths::admin_stream(name)), &limits).await?;
+    if changed["retention"] != body["retention"] {
+        note!(
+            "warning: an application that repeats its create with other limits in Headwater-Retain-Age or \
+             Headwater-Retain-Bytes now gets 409. Have it omit both headers"
+        );
+    }
+    Ok(changed)
 }
 
 pub async fn trim(client: &AdminClient, name: &str, request: &TrimRequest) -> anyhow::Result<Value> {

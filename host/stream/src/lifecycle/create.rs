@@ -3,7 +3,7 @@
 //! Initial content is uploaded first, so one command creates, fills and optionally closes the stream. The
 //! object of a create that loses a race is collected as an orphan.
 
-use crate::api::{Create, Created, Info, StreamError};
+use crate::api::{Create, Created, Info, RETENTION_HEADERS, StreamError};
 use crate::lifecycle::expiry;
 use crate::lifecycle::fork::inherited;
 use crate::quota::QuotaExceeded;
@@ -226,7 +226,7 @@ impl Inner {
         }
         // Retention can be changed later, so a request that omits it matches any value.
         if create.retention != Retention::default() && create.retention != view.retention(id) {
-            return differs("Headwater-Retain-Age or Headwater-Retain-Bytes");
+            return differs(RETENTION_HEADERS);
         }
         // A request without a limit matches any, because it may have come from a default.
         if let CloseAfter::Seconds(seconds) = close_after

@@ -3,5 +3,6 @@
 mod expiry;
 mod finished;
 mod first_token;
+mod limits;
 mod retention;
 mod short_streams;
