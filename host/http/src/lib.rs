@@ -33,6 +33,7 @@ mod quorum;
 mod quota;
 mod request;
 mod response;
+mod retention;
 mod route;
 mod settings;
 mod shared;

@@ -50,4 +50,5 @@ mod tls_listeners;
 mod tls_peers;
 mod top;
 mod traces;
+mod warnings;
 mod wire;

@@ -32,10 +32,15 @@ pub async fn set(
 ) -> Result<Json<Stream>, Problem> {
     let age = age.as_deref().map(parse_seconds).transpose()?;
     if age == Some(0) {
-        return Err(Problem::bad("retention age must be at least 1s"));
+        return Err(Problem::bad(
+            "retention age must be at least 1s, because 0 would keep nothing. For no limit, omit it, as \
+             `headwater retain NAME --forever` does",
+        ));
     }
     let stream = streams::find(&*latest_view(&state).await, &name)?.id;
-    propose(&state, Command::SetRetention { stream, retention: Retention { age, bytes } }).await?;
+    let retention = Retention { age, bytes };
+    propose(&state, Command::SetRetention { stream, retention }).await?;
+    state.frontend.warn_if_nothing_is_kept(&name, retention);
     streams::current(&state, &name)
 }
 

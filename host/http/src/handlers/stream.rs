@@ -188,6 +188,9 @@ impl Handler<'_> {
         // Offsets in the error of a fork refer to its source.
         let created =
             WriteError::flatten(created).map_err(|e| self.write_failed(e, source.as_ref().or(known)))?;
+        if let Created::New(info) = &created {
+            self.shared.warn_if_nothing_is_kept(&info.name, retention);
+        }
         self.respond_to_create(created, closing)
     }
 

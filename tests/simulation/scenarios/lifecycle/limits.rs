@@ -36,3 +36,21 @@ fn a_change_of_limits_warns_of_the_conflict_with_a_repeated_create() {
         Ok(())
     });
 }
+
+#[test]
+fn the_command_warns_of_a_limit_of_zero_until_it_is_lifted() {
+    const WARNING: &str = "keeps nothing";
+    scenario(async |cluster| {
+        cluster.bootstrap(1).await;
+        cluster.client().put(url(1, "/a")).header("headwater-retain-age", "0").send().await?.expect(201)?;
+
+        expect_on(cluster, 1, "retain /a", 0, &[WARNING]).await?;
+        expect_on(cluster, 1, "retain /a --age 0s", 1, &["would keep nothing", "--forever"]).await?;
+        expect_on(cluster, 1, "retain /a --forever --bytes 0", 0, &[WARNING]).await?;
+        expect_on(cluster, 1, "retain /a --age 7d", 0, &[WARNING, "`headwater retain /a --forever`"]).await?;
+
+        let lifted = expect_on(cluster, 1, "retain /a --forever", 0, &[]).await?;
+        ensure!(!lifted.stderr.contains(WARNING), "{lifted:?}");
+        Ok(())
+    });
+}
