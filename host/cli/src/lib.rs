@@ -138,7 +138,9 @@ pub fn main() -> ExitCode {
     }
 
     let mut arguments = std::env::args_os().collect();
-    let definition = match serve::arguments::complete(&Env::real(), Cli::command(), &mut arguments) {
+    let completed = serve::arguments::complete(&Env::real(), Cli::command(), &mut arguments);
+    let logs_json = serve::log_format::select(&arguments, completed.as_ref().err());
+    let definition = match completed {
         Ok(definition) => definition,
         Err(e) => {
             variables::print(&variables::all());
@@ -153,7 +155,7 @@ pub fn main() -> ExitCode {
                 variables::print(&variables::all());
             }
             if let Some(variable) = variables::rejected(&Cli::command(), &arguments, &e) {
-                note!("headwater: cannot use the variable {variable}");
+                output::error(&format!("cannot use the variable {variable}"));
             }
             // An unusable store is not a usage error, however early it is found.
             if let Some(error) =
@@ -162,7 +164,11 @@ pub fn main() -> ExitCode {
                 report(&error.clone().into());
                 return Exit::Error.into();
             }
-            print_usage(&e);
+            if logs_json && e.use_stderr() {
+                output::error(e.render().to_string().trim_start_matches("error: ").trim_end());
+            } else {
+                print_usage(&e);
+            }
             return usage_exit(&e);
         }
     };
@@ -176,7 +182,7 @@ pub fn main() -> ExitCode {
     let runtime = match runtime.enable_all().build() {
         Ok(runtime) => runtime,
         Err(e) => {
-            note!("headwater: cannot start the async runtime: {e}");
+            output::error(&format!("cannot start the async runtime: {e}"));
             return Exit::Error.into();
         }
     };
@@ -264,5 +270,5 @@ fn report(error: &anyhow::Error) {
     // Errors can quote untrusted text, such as names in a component.
     let is_unprintable = |c: char| output::format::is_unprintable(c) && c != '\n';
     let message = helm::with_restore_steps(format!("{error:#}"));
-    note!("headwater: {}", message.replace(is_unprintable, "\u{fffd}"));
+    output::error(&message.replace(is_unprintable, "\u{fffd}"));
 }

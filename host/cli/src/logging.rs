@@ -12,7 +12,7 @@ pub fn init(format: LogFormat) {
     let requested = std::env::var_os("HEADWATER_LOG").and_then(|filter| {
         EnvFilter::builder()
             .parse(expand_targets(&filter.to_string_lossy()))
-            .inspect_err(|error| note!("headwater: ignoring invalid HEADWATER_LOG: {error}"))
+            .inspect_err(|error| crate::output::warning(&format!("ignoring invalid HEADWATER_LOG: {error}")))
             .ok()
     });
     let filter = requested.unwrap_or_else(|| EnvFilter::new(DEFAULT_FILTER));

@@ -65,7 +65,8 @@ fn signals() -> impl Stream<Item = (&'static str, Effect)> + Unpin {
         (SignalKind::alarm(), "SIGALRM", Effect::Ignore),
     ];
     stream::select_all(handled.into_iter().filter_map(|(kind, name, effect)| {
-        let mut signal = signal(kind).inspect_err(|error| note!("cannot handle {name}: {error}")).ok()?;
+        let warn = |error: &std::io::Error| crate::output::warning(&format!("cannot handle {name}: {error}"));
+        let mut signal = signal(kind).inspect_err(warn).ok()?;
         Some(stream::poll_fn(move |context| signal.poll_recv(context)).map(move |()| (name, effect)))
     }))
 }

@@ -49,7 +49,7 @@ pub fn all() -> Vec<String> {
 /// Prints warnings to stderr.
 pub fn print(warnings: &[String]) {
     for warning in warnings {
-        note!("headwater: warning: {warning}");
+        crate::output::warning(warning);
     }
 }
 

@@ -19,7 +19,7 @@ impl Snapshot {
         let message = format!("cannot read the metadata from {}", failure.cause);
         // A node reports or repairs the failure. A command may have nothing that catches it.
         if self.engine.is_scratch() {
-            headwater_env::stderr::write(format!("headwater: {message}\n").as_bytes());
+            headwater_env::stderr::report_error(&message);
         }
         Damage(message).raise()
     }

@@ -6,12 +6,14 @@ use std::io::{self, Write};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
+use tracing::Level;
 
 const MAX_QUEUED_BYTES: usize = 1 << 20;
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 static QUEUE: Queue = Queue::new();
 static HAS_WRITER: OnceLock<bool> = OnceLock::new();
+static FORMAT: OnceLock<fn(Level, &str) -> String> = OnceLock::new();
 
 /// Moves all further writes, including panic messages, to a thread. Call [`flush`] before the process exits.
 pub fn start_queue() {
@@ -21,13 +23,32 @@ pub fn start_queue() {
             let backtrace = std::backtrace::Backtrace::capture();
             let is_captured = backtrace.status() == std::backtrace::BacktraceStatus::Captured;
             let backtrace = if is_captured { backtrace.to_string() } else { String::new() };
-            write(format!("headwater: {panic}\n{backtrace}").as_bytes());
+            report_error(format!("{panic}\n{backtrace}").trim_end());
         }));
         let writer = || loop {
             QUEUE.write_next(&mut io::stderr());
         };
         std::thread::Builder::new().name("stderr".to_owned()).spawn(writer).is_ok()
     });
+}
+
+/// Replaces the plain text of [`format_line`]. Only the first call has an effect.
+pub fn set_format(format: fn(Level, &str) -> String) {
+    let _ = FORMAT.set(format);
+}
+
+/// Formats an error or a warning that must appear whatever the log's filter is, or before there is a log.
+pub fn format_line(level: Level, message: &str) -> String {
+    match FORMAT.get() {
+        Some(format) => format(level, message),
+        None if level == Level::WARN => format!("headwater: warning: {message}\n"),
+        None => format!("headwater: {message}\n"),
+    }
+}
+
+/// Writes an error with [`format_line`].
+pub fn report_error(message: &str) {
+    write(format_line(Level::ERROR, message).as_bytes());
 }
 
 /// Writes a line, including its line break, or counts it as dropped.
@@ -50,7 +71,7 @@ pub fn flush() {
 
 /// Prints a final message and exits the process.
 pub fn exit_with(code: i32, message: &str) -> ! {
-    write(format!("headwater: {message}\n").as_bytes());
+    report_error(message);
     flush();
     std::process::exit(code)
 }

@@ -4,10 +4,12 @@ pub mod format;
 pub mod table;
 
 use crate::{capture, secrets};
+use headwater_env::stderr::format_line;
 use headwater_node_api::Exit;
 use serde_json::Value;
 use std::fmt;
 use std::io::{ErrorKind, IsTerminal, Write};
+use tracing::Level;
 
 /// Like `println!`, but exits instead of panicking if the write fails.
 macro_rules! out {
@@ -41,8 +43,21 @@ pub(crate) fn redraw(text: &str) {
 
 /// Prints a line to stderr, without credentials.
 pub(crate) fn diagnostic(text: fmt::Arguments<'_>) {
-    let line = secrets::hide(&text.to_string()) + "\n";
-    if !capture::stderr(&line) {
+    write_stderr(&(secrets::hide(&text.to_string()) + "\n"));
+}
+
+/// Prints an error without credentials. In `serve`, it has the format of the log.
+pub(crate) fn error(message: &str) {
+    write_stderr(&format_line(Level::ERROR, &secrets::hide(message)));
+}
+
+/// Like [`error`], for a warning.
+pub(crate) fn warning(message: &str) {
+    write_stderr(&format_line(Level::WARN, &secrets::hide(message)));
+}
+
+fn write_stderr(line: &str) {
+    if !capture::stderr(line) {
         headwater_env::stderr::write(line.as_bytes());
     }
 }

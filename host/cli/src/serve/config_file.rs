@@ -13,6 +13,7 @@ use std::any::TypeId;
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::ffi::OsString;
+use std::fmt;
 use std::path::PathBuf;
 use toml::de::{DeTable, DeValue};
 
@@ -29,6 +30,20 @@ pub struct FileSettings {
     pub turned_off: Vec<Id>,
 }
 
+/// The context of an error in a file's contents.
+#[derive(Debug)]
+pub struct InvalidFile {
+    path: PathBuf,
+    /// The format in which the file asks to have errors.
+    pub log_format: Option<String>,
+}
+
+impl fmt::Display for InvalidFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "invalid {}", self.path.display())
+    }
+}
+
 /// Reads the settings of the file that `given` names, except those that a flag or variable overrides.
 pub fn read(env: &Env, serve: &Command, given: &ArgMatches) -> Result<FileSettings> {
     let mut added = FileSettings::default();
@@ -37,8 +52,9 @@ pub fn read(env: &Env, serve: &Command, given: &ArgMatches) -> Result<FileSettin
         given.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine)
             || arg.get_env().is_some_and(|name| std::env::var_os(name).is_some())
     };
-    let settings =
-        parse(serve, &read_text(env, file)?).with_context(|| format!("invalid {}", file.display()))?;
+    let text = read_text(env, file)?;
+    let invalid = || InvalidFile { path: file.clone(), log_format: find_log_format(&text) };
+    let settings = parse(serve, &text).with_context(invalid)?;
     for (arg, flags) in settings {
         if is_overridden(arg) {
             continue;
@@ -49,6 +65,16 @@ pub fn read(env: &Env, serve: &Command, given: &ArgMatches) -> Result<FileSettin
         added.flags.extend(flags.into_iter().map(OsString::from));
     }
     Ok(added)
+}
+
+/// Reads each line alone, because any other may be malformed.
+fn find_log_format(text: &str) -> Option<String> {
+    text.lines().find_map(|line| {
+        let table = DeTable::parse(line).ok()?;
+        let (key, value) = table.get_ref().iter().next()?;
+        let format = value.get_ref().as_str()?;
+        (key.get_ref().replace('_', "-") == "log-format").then(|| format.to_owned())
+    })
 }
 
 /// Validates a file, and returns the command-line arguments for each of its settings.

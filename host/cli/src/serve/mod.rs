@@ -3,6 +3,7 @@
 pub mod arguments;
 pub mod config_file;
 mod data_directory;
+pub mod log_format;
 
 use crate::output::out;
 use crate::shutdown::{handle_signals, stdin_closed};
