@@ -27,7 +27,8 @@ const WRONG_SOURCE: &str = "the source is not this cluster's store; pass the sto
 const PIN_EXPIRED: &str =
     "the backup's pin expired, so the cluster may have deleted data that it needs; rerun the backup";
 const CANNOT_WRITE: &str = "cannot write to the destination";
-const SUPERSEDED: &str = "another backup or a restore has taken over the destination";
+const SUPERSEDED: &str = "another backup or a restore has taken over the destination. If scheduled backups \
+                          overlap, each cancels the previous one: run them under a lock, as in docs/guide/backup.md";
 
 /// A pin that the source cluster has acknowledged. The caller acquires and releases it.
 pub trait Pin {

@@ -110,7 +110,7 @@ fn a_later_backup_or_a_restore_fences_a_running_backup() {
                 back_up(&source, &copy).await.unwrap();
             }
             gate.open();
-            assert_fails(stopped.await, "taken over the destination");
+            assert_fails(stopped.await, "taken over the destination. If scheduled backups overlap");
             if !by_restore {
                 copy.restore(1).await.unwrap();
             }
