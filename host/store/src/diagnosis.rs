@@ -38,10 +38,19 @@ const REMEDIES: Remedies = &[
     ),
     (&["HTTP request to an HTTPS server"], "use https:// in AWS_ENDPOINT"),
     (&["error sending request"], NETWORK_REMEDY),
+    (
+        &["kms:GenerateDataKey", "kms:Decrypt", "KMS."],
+        "check AWS_SSE_KMS_KEY_ID, and that the credentials have kms:GenerateDataKey and kms:Decrypt on that key",
+    ),
+    (
+        &["x-amz-server-side-encryption"],
+        "check AWS_SERVER_SIDE_ENCRYPTION and AWS_SSE_KMS_KEY_ID against the encryption that the bucket demands",
+    ),
     (&["status code: 501"], "the store must support conditional puts (If-None-Match) and ListObjectsV2"),
     (
         &["AccessDenied", "status code: 401", "status code: 403"],
-        "the credentials need s3:GetObject, s3:PutObject, s3:DeleteObject and s3:ListBucket",
+        "the credentials need s3:GetObject, s3:PutObject, s3:DeleteObject and s3:ListBucket. If the bucket demands \
+         SSE-KMS, also set AWS_SERVER_SIDE_ENCRYPTION=aws:kms and AWS_SSE_KMS_KEY_ID",
     ),
     (
         &["API port", "status code: 405", "invalid list response", "ETag Header missing"],
@@ -130,5 +139,18 @@ mod tests {
              <Token-0>secret</Token-0></Error>",
         );
         assert_eq!(describe(&error), "400: ExpiredToken: Too old; renew or unset AWS_SESSION_TOKEN");
+    }
+
+    #[test]
+    fn errors_that_encryption_can_cause_name_its_variables() {
+        for (error, expected) in [
+            ("AccessDenied: explicit deny in a resource-based policy", "AWS_SERVER_SIDE_ENCRYPTION=aws:kms"),
+            ("InvalidRequest: x-amz-server-side-encryption is required", "check AWS_SERVER_SIDE_ENCRYPTION"),
+            ("AccessDenied: not authorized to perform: kms:Decrypt", "on that key"),
+            ("KMS.NotFoundException: Invalid keyId", "on that key"),
+        ] {
+            let described = describe(&std::io::Error::other(error));
+            assert!(described.contains(expected) && described.contains("AWS_SSE_KMS_KEY_ID"), "{described}");
+        }
     }
 }
