@@ -39,6 +39,7 @@ mod remedy;
 mod secrets;
 mod serve;
 mod shutdown;
+mod store_owner;
 mod stream;
 mod tenants;
 mod token;

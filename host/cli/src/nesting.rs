@@ -69,7 +69,8 @@ pub fn data_directory_warning(store_url: &str, data: &Path) -> Option<String> {
     })
 }
 
-fn directory_of(url: &Url) -> Option<PathBuf> {
+/// The directory of a `file://` store.
+pub fn directory_of(url: &Url) -> Option<PathBuf> {
     url.to_file_path().ok().filter(|_| url.scheme() == "file")
 }
 

@@ -11,7 +11,8 @@ pub fn cluster() -> Path {
 }
 
 /// The object that marks a separate WAL store. It holds the id of the cluster's main store.
-pub(crate) fn wal_store_owner() -> Path {
+#[doc(hidden)]
+pub fn wal_store_owner() -> Path {
     Path::from("wal-store")
 }
 

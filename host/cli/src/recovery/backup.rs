@@ -2,10 +2,10 @@
 
 use super::store;
 use crate::client::{AdminClient, AdminFlags, decode};
-use crate::nesting;
 use crate::output::format::{byte_size, plural, sanitize};
 use crate::output::{out, print_json};
 use crate::shutdown::stop_signal;
+use crate::{nesting, store_owner};
 use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
 use clap::Args;
@@ -78,6 +78,9 @@ pub async fn run(args: BackupArgs, env: Env) -> Result<Exit> {
         let source = store::open_source(source_url, args.wal_store.as_deref(), &env)
             .await
             .context("cannot open the cluster's store (see --store)")?;
+        if let Some(warning) = store_owner::backup_warning(source_url, &args.to) {
+            note!("warning: {warning}");
+        }
         let destination = open_destination(&args.to, &env).await.context(UNUSABLE)?;
         nesting::refuse_enclosed_source(&source.main, source_url, &destination).await.context(UNUSABLE)?;
         backup::create(&source, &destination, &pin, &progress).await

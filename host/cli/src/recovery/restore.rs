@@ -2,10 +2,10 @@
 
 use super::store::{open_source, persistent_url};
 use crate::confirm::confirm;
-use crate::helm;
 use crate::nesting::data_directory_warning;
 use crate::output::format::sanitize;
 use crate::output::{out, print_json};
+use crate::{helm, store_owner};
 use clap::Args;
 use headwater_env::Env;
 use headwater_metadata::NodeId;
@@ -68,7 +68,10 @@ pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
     let stores = open_source(&args.store, args.wal_store.as_deref(), &env).await?;
     let reporter = Reporter::new(&stores.main, |step| note!("{step}"));
     let progress = |step: &str| reporter.step(step);
-    if let Some(warning) = data_directory_warning(&persistent_url(&args.store)?, &args.data) {
+    let url = persistent_url(&args.store)?;
+    for warning in
+        [data_directory_warning(&url, &args.data), store_owner::warning(&url)].into_iter().flatten()
+    {
         note!("warning: {warning}");
     }
 
@@ -93,6 +96,9 @@ pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
     let wal_stores = restore.idle_wal_stores().await?;
     describe(&restore, node, &say);
     for url in wal_stores {
+        if let Some(warning) = store_owner::warning(&url) {
+            note!("warning: {warning}");
+        }
         say(&format!(
             "Restoring seals the WAL store {}, and stops any node that still uses it.",
             sanitize(&url)

@@ -7,7 +7,7 @@ pub mod log_format;
 
 use crate::output::out;
 use crate::shutdown::{handle_signals, stdin_closed};
-use crate::{logging, variables};
+use crate::{logging, store_owner, variables};
 use clap::Args;
 use headwater_env::Env;
 use headwater_node_api::Exit;
@@ -42,6 +42,7 @@ pub async fn run(ServeCommand { mut settings, config: _ }: ServeCommand, env: En
     let signalled = handle_signals(|message| tracing::info!("{message}"));
     log_variables();
     log_data_directory(&settings);
+    log_store_owners(&settings);
     crate::memory::manage(&env, settings.process.memory_limit.budget().limit());
 
     let with_stdin = settings.process.exit_with_stdin;
@@ -75,6 +76,13 @@ fn log_data_directory(settings: &Settings) {
         tracing::warn!("{}; {}", fallback.message, fallback.remedy);
     }
     if let Some(warning) = crate::nesting::data_directory_warning(&settings.storage.store, data) {
+        tracing::warn!("{warning}");
+    }
+}
+
+fn log_store_owners(settings: &Settings) {
+    let urls = std::iter::once(&settings.storage.store).chain(&settings.storage.wal_store);
+    for warning in urls.filter_map(|url| store_owner::warning(url)) {
         tracing::warn!("{warning}");
     }
 }
