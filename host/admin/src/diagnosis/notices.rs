@@ -4,6 +4,7 @@ use super::text::{error, roughly, warning};
 use headwater_node_peer::Finding;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// How long a lost object is reported.
@@ -18,6 +19,7 @@ pub struct Notices {
     /// The name of each secret, and what is wrong with it.
     weak_secrets: Mutex<BTreeSet<(&'static str, &'static str)>>,
     temporary_data: Mutex<Option<TemporaryData>>,
+    open_listener: Mutex<Option<SocketAddr>>,
 }
 
 /// Describes a data directory that has fallen back to a temporary one.
@@ -57,6 +59,11 @@ impl Notices {
         *self.temporary_data.lock() = fallback;
     }
 
+    /// Reports that the client listener is beyond loopback and requires no credentials.
+    pub fn open_listener(&self, address: SocketAddr) {
+        *self.open_listener.lock() = Some(address);
+    }
+
     /// Dates a new loss, and forgets an old one.
     pub(super) fn sample(&self, now: Duration) {
         let mut latest = self.latest_loss.lock();
@@ -70,7 +77,21 @@ impl Notices {
     pub(super) fn findings(&self, now: Duration) -> Vec<Finding> {
         self.sample(now);
         let loss = self.unrepaired_finding().or_else(|| self.loss_finding(now));
-        loss.into_iter().chain(self.secrets_finding()).chain(self.data_finding()).collect()
+        [loss, self.listener_finding(), self.secrets_finding(), self.data_finding()]
+            .into_iter()
+            .flatten()
+            .collect()
+    }
+
+    fn listener_finding(&self) -> Option<Finding> {
+        let address = (*self.open_listener.lock())?;
+        let message = format!(
+            "the client listener {address} is not on loopback and has no authentication: anyone who reaches it can \
+             read, write and delete every stream"
+        );
+        let remedy = "give the clients tokens, and restart with --auth required, unless only a trusted network or a \
+                      proxy that authenticates can reach the listener";
+        Some(warning("auth_disabled", message, remedy))
     }
 
     fn data_finding(&self) -> Option<Finding> {

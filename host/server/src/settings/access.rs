@@ -147,8 +147,13 @@ impl AuthFlags {
         self.loopback_only && self.cors_origins(has_explicit_origins).is_some()
     }
 
+    /// Whether other machines can use a client listener at this address without credentials.
+    pub(crate) fn is_open(&self, listen: SocketAddr) -> bool {
+        self.auth == AuthMode::None && !listen.ip().to_canonical().is_loopback()
+    }
+
     pub(crate) fn warn_if_open(&self, listen: SocketAddr) {
-        if self.auth == AuthMode::None && !listen.ip().to_canonical().is_loopback() {
+        if self.is_open(listen) {
             tracing::warn!(
                 %listen,
                 "the client listener is not on loopback and has no authentication: anyone who reaches it can \

@@ -147,6 +147,9 @@ pub(crate) async fn run_stages(
         parts.notices.weak_secret(name, reason);
     }
     parts.notices.set_temporary_data(parts.settings.temporary_data.clone());
+    if parts.settings.access.is_open(parts.settings.client.listen) {
+        parts.notices.open_listener(parts.settings.client.listen);
+    }
 
     let archiver = Archiver::new(storage.archive, parts.metadata.clone());
     let audit = Audit::new(parts.clone(), archiver.clone(), generation);

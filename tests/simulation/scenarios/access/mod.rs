@@ -4,6 +4,7 @@ mod app_token;
 mod batches;
 mod endings;
 mod jwt;
+mod open;
 mod outages;
 mod peers;
 mod permissions;
