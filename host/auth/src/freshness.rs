@@ -19,6 +19,12 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 const NO_LEADER: &str =
     "cannot check the token: this node cannot reach the metadata leader; retry, or use another node";
 const MAYBE_REPLACED: &str = "cannot check the token: this process cannot confirm with the store that no other has replaced it; retry later";
+const STALE_WITHOUT_LEADER: &str = "cannot check the token: this node has not reached the metadata leader within \
+    --auth-max-staleness; retry, or use another node. A higher value keeps open streams available for longer, but a \
+    node that is cut off then accepts a revoked token for as long";
+const STALE_WITHOUT_STORE: &str = "cannot check the token: within --auth-max-staleness, this process could not \
+    confirm with the store that no other has replaced it; retry later. With a higher value it serves for longer, but a \
+    replaced process then accepts a revoked token for as long";
 
 pub struct Freshness {
     env: Env,
@@ -48,6 +54,14 @@ impl Freshness {
 
     /// The denial for a view that is not fresh.
     pub fn stale(&self) -> Denial {
+        Denial::Unavailable(if self.is_single_node { STALE_WITHOUT_STORE } else { STALE_WITHOUT_LEADER })
+    }
+
+    /// The denial after a barrier has timed out. A higher maximum staleness does not help a view that is still fresh.
+    fn unconfirmed(&self) -> Denial {
+        if !self.is_fresh() {
+            return self.stale();
+        }
         Denial::Unavailable(if self.is_single_node { MAYBE_REPLACED } else { NO_LEADER })
     }
 
@@ -62,7 +76,11 @@ impl Freshness {
         let mut confirmed = self.confirmed.subscribe();
         self.wanted.notify_one();
         let wait = async { confirmed.wait_for(|number| *number >= next).await.is_ok() };
-        if self.env.timeout(CONFIRM_TIMEOUT, wait).await == Some(true) { Ok(()) } else { Err(self.stale()) }
+        if self.env.timeout(CONFIRM_TIMEOUT, wait).await == Some(true) {
+            Ok(())
+        } else {
+            Err(self.unconfirmed())
+        }
     }
 
     pub async fn confirm_if_stale(&self) -> Result<(), Denial> {

@@ -70,6 +70,7 @@ fn a_single_node_that_may_have_been_replaced_is_not_ready_and_accepts_no_token()
         for (token, target) in [(APP_TOKEN, "/a"), ("", &signed)] {
             let refusal = cluster.call(1, token, "GET", target, "").await?.expect(503)?.text();
             ensure!(refusal.contains("cannot check the token") && !refusal.contains("leader"), "{refusal}");
+            ensure!(refusal.contains("--auth-max-staleness"), "{refusal}");
         }
 
         cluster.set_store_cut(1, false);

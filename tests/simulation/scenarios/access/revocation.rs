@@ -188,10 +188,16 @@ fn a_higher_staleness_keeps_open_streams_available_without_a_quorum() {
         let token = cluster.open_secured(&["/s"]).await?;
         cluster.kill(2);
         cluster.kill(3);
-        for status in [204, 503] {
-            sleep_ms(35_000).await;
-            cluster.call(OWNER, &token.text, "POST", "/s", "x").await?.expect(status)?;
-        }
+
+        sleep_ms(35_000).await;
+        cluster.call(OWNER, &token.text, "POST", "/s", "x").await?.expect(204)?;
+        let unknown = token.text.replace(&token.id, "0000000000000000");
+        let refusal = cluster.call(OWNER, &unknown, "POST", "/s", "x").await?.expect(503)?.text();
+        ensure!(!refusal.contains("--auth-max-staleness"), "a higher value would not help: {refusal}");
+
+        sleep_ms(35_000).await;
+        let refusal = cluster.call(OWNER, &token.text, "POST", "/s", "x").await?.expect(503)?.text();
+        ensure!(refusal.contains("--auth-max-staleness") && refusal.contains("revoked token"), "{refusal}");
         Ok(())
     });
 }
