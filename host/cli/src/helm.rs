@@ -1,8 +1,8 @@
 //! What differs in a pod of the Helm chart, where only a Job can run `headwater restore`.
 
 use crate::output::format::sanitize;
-use anyhow::{Result, bail};
-use headwater_node_recovery::Restore;
+use anyhow::{Error, Result, anyhow};
+use headwater_node_recovery::{Restore, RestoreBlocked};
 
 /// Where the manual has the steps.
 pub const RESTORE_STEPS: &str = "docs/kubernetes.md#restore";
@@ -23,11 +23,22 @@ pub fn with_restore_steps(message: String) -> String {
 /// Fails if any old node responds. Nobody confirms the Job's restore, and such a node may only be waiting for its peers.
 pub async fn check_all_stopped(restore: &Restore) -> Result<()> {
     if let Some((node, address)) = restore.survivors().await?.first() {
-        bail!(
-            "cannot restore: node {node} still responds at {}. Nothing was changed. Scale its StatefulSet to zero \
-             first, as in {RESTORE_STEPS}",
-            sanitize(address)
-        );
+        return Err(refusal(&format!("cannot restore: node {node} still responds at {}", sanitize(address))));
     }
     Ok(())
+}
+
+/// Gives the error of a restore's plan a remedy that works in a Job, which has no other directory and can stop no node.
+pub fn explain_plan_error(error: Error) -> Error {
+    match error.downcast_ref::<RestoreBlocked>() {
+        Some(blocked) if is_in_chart() => refusal(blocked.cause()),
+        _ => error,
+    }
+}
+
+fn refusal(cause: &str) -> Error {
+    anyhow!(
+        "{cause}. Nothing was changed. Scale to zero first, and set the old volumes aside, as in {RESTORE_STEPS}. A \
+         cluster that works needs no restore"
+    )
 }

@@ -9,5 +9,5 @@ pub mod starts;
 pub mod verify;
 
 pub use headwater_raft::internal::SURVIVOR_GRACE;
-pub use restore::{Loss, Reporter, Restore, RestoreOptions, auto};
+pub use restore::{Loss, Reporter, Restore, RestoreBlocked, RestoreOptions, auto};
 pub use resume::find_unknown_changes;

@@ -1,12 +1,14 @@
 //! Rebuilds a one-voter cluster from a store's archive or from a backup. See `docs/design/archive.md`.
 
 pub mod auto;
+mod blocked;
 mod leftovers;
 mod original;
 mod progress;
 mod unarchived;
 mod wals;
 
+pub use blocked::RestoreBlocked;
 pub use progress::Reporter;
 pub use wals::Loss;
 
@@ -17,7 +19,7 @@ use futures_util::future::join_all;
 use headwater_env::Env;
 use headwater_metadata::{Epoch, NodeId, Session, State};
 use headwater_node_archive::{Archive, ArchiveError, latest_generation};
-use headwater_raft::{ClusterId, DataDir, PeerProbe, probe_peer};
+use headwater_raft::{ClusterId, DataDir, DirError, PeerProbe, probe_peer};
 use headwater_store::internal::Stores;
 use headwater_store::{Generation, Store, StoreError};
 use std::collections::BTreeSet;
@@ -268,11 +270,22 @@ fn with_remedy(error: ArchiveError) -> anyhow::Error {
 }
 
 async fn open_unused(env: &Env, options: &RestoreOptions) -> Result<DataDir> {
-    let refusal =
-        || format!("cannot restore into {}; pass an empty --data directory", options.data.display());
-    let mut dir = DataDir::open(env, &options.data, options.node).with_context(refusal)?;
-    if (dir.has_log() && dir.has_snapshot()) || dir.has_raft_state().await.with_context(refusal)? {
-        bail!("{}: this one holds a node's Raft log, which restore never overwrites", refusal());
+    let failed = format!("cannot restore into {}", options.data.display());
+    let unusable = || format!("{failed}; pass an empty --data directory");
+
+    let mut dir = match DataDir::open(env, &options.data, options.node) {
+        Err(DirError::InUse(_)) => bail!(RestoreBlocked {
+            cause: format!("{failed}: it is in use by another process"),
+            remedy: "Stop all nodes first, and pass an empty --data directory",
+        }),
+        opened => opened.with_context(unusable)?,
+    };
+
+    if (dir.has_log() && dir.has_snapshot()) || dir.has_raft_state().await.with_context(unusable)? {
+        bail!(RestoreBlocked {
+            cause: format!("{failed}: it holds a node's Raft log, which restore never overwrites"),
+            remedy: "Move it aside, or pass an empty --data directory",
+        });
     }
     Ok(dir)
 }
@@ -302,18 +315,21 @@ async fn check_no_quorum(env: &Env, store: &Store, generation: Generation, secre
         let probes = probe_peers(env, generation, secret, &peers).await;
         for ((node, address), probe) in peers.iter().zip(&probes) {
             match probe {
-                PeerProbe::Quorum => bail!(
-                    "the cluster is running: node {node} at {address} has a quorum. To replace a lost node, \
-                     start it with an empty data directory. To restore anyway, stop all nodes first"
-                ),
-                PeerProbe::WrongSecret => bail!(
-                    "cannot check for a quorum: node {node} at {address} requires the cluster secret; pass the correct \
-                     --cluster-secret-file, or stop that node"
-                ),
-                PeerProbe::TlsMismatch(why) => bail!(
-                    "cannot check for a quorum: node {node} at {address}: {why}. Pass that node's --peer-tls flags, \
-                     or stop it"
-                ),
+                PeerProbe::Quorum => bail!(RestoreBlocked {
+                    cause: format!("the cluster is running: node {node} at {address} has a quorum"),
+                    remedy: "To replace a lost node, start it with an empty data directory. To restore anyway, stop \
+                             all nodes first",
+                }),
+                PeerProbe::WrongSecret => bail!(RestoreBlocked {
+                    cause: format!(
+                        "cannot check for a quorum: node {node} at {address} requires the cluster secret"
+                    ),
+                    remedy: "Pass the correct --cluster-secret-file, or stop that node",
+                }),
+                PeerProbe::TlsMismatch(why) => bail!(RestoreBlocked {
+                    cause: format!("cannot check for a quorum: node {node} at {address}: {why}"),
+                    remedy: "Pass that node's --peer-tls flags, or stop it",
+                }),
                 PeerProbe::Absent | PeerProbe::Running => {}
             }
         }

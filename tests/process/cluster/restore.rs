@@ -148,6 +148,36 @@ fn the_charts_job_is_suggested_and_refuses_while_any_node_responds() {
 }
 
 #[test]
+fn the_charts_job_beside_a_live_pod_says_to_scale_to_zero() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(1).start().await?;
+        let node = cluster.node(1);
+        let by_hand = expect_exit(node.restore(&["--yes"], "").await?, 1)?;
+        ensure!(by_hand.contains("Stop all nodes first") && !by_hand.contains("Scale"), "{by_hand}");
+
+        node.configure(|it| it.env.extend([("HEADWATER_HELM_RELEASE".into(), "prod".into())]));
+        let expect_refusal = async |cause: &str| -> Result<()> {
+            let refusal = expect_exit(node.restore(&["--yes"], "").await?, 1)?;
+            let texts = [cause, "Scale to zero first", "docs/kubernetes.md#restore"];
+            ensure!(
+                texts.iter().all(|text| refusal.contains(text)) && !refusal.contains("--data"),
+                "{refusal}"
+            );
+            Ok(())
+        };
+        expect_refusal("in use by another process").await?;
+
+        let data = node.settings().data;
+        node.configure(|it| it.data = cluster.dir().join("empty"));
+        expect_refusal("has a quorum").await?;
+
+        node.kill().await?;
+        node.configure(|it| it.data = data);
+        expect_refusal("never overwrites").await
+    });
+}
+
+#[test]
 fn verify_backup_and_restore_read_a_wal_store_in_postgres() {
     run(async {
         let database = Postgres::start().await?;

@@ -76,7 +76,7 @@ pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
     }
 
     let plan = Restore::plan(args.peer_tls.connector(&env)?, stores, options, &progress);
-    let mut restore = reporter.during(Box::pin(plan)).await?;
+    let mut restore = reporter.during(Box::pin(plan)).await.map_err(helm::explain_plan_error)?;
     if helm::is_in_chart() {
         helm::check_all_stopped(&restore).await?;
     }
