@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The time within which the other zones serve every stream. See docs/operating.md.
-const ZONE_FAILOVER: Duration = Duration::from_secs(5);
+pub const ZONE_FAILOVER: Duration = Duration::from_secs(5);
 
 impl Cluster {
     /// Starts nodes 1, 2, ... with default settings, one for each letter, which is its zone.
@@ -53,10 +53,20 @@ impl Cluster {
         until(|| self.voter_zones() == "abc").await;
     }
 
-    /// Cuts the power of a zone, and returns its nodes. With `is_silent`, nothing refuses connections to them.
+    pub fn running_in(&self, zone: char) -> Vec<u64> {
+        Vec::from_iter(self.running().into_iter().filter(|node| self.zones[node] == zone))
+    }
+
+    /// Fails the nodes of a zone, and returns them.
     pub fn fail_zone(&mut self, zone: char, is_silent: bool) -> Vec<u64> {
-        let nodes = Vec::from_iter(self.running().into_iter().filter(|node| self.zones[node] == zone));
-        for &node in &nodes {
+        let nodes = self.running_in(zone);
+        self.fail_nodes(&nodes, is_silent);
+        nodes
+    }
+
+    /// Cuts the power of these nodes. With `is_silent`, nothing refuses connections to them.
+    pub fn fail_nodes(&mut self, nodes: &[u64], is_silent: bool) {
+        for &node in nodes {
             if is_silent {
                 self.isolate(node);
                 self.pause(node);
@@ -64,10 +74,9 @@ impl Cluster {
                 self.power_cut(node);
             }
         }
-        nodes
     }
 
-    /// Starts the nodes of a failed zone again.
+    /// Starts failed nodes again.
     pub async fn repair_zone(&mut self, nodes: &[u64]) {
         for &node in nodes {
             self.running.remove(&node);
@@ -84,19 +93,32 @@ impl Cluster {
 
     /// Fails unless the nodes outside `failed` serve `streams` and new ones in time after a zone has failed.
     pub async fn expect_zone_failover(&self, failed: &[u64], streams: &[String]) -> Result<()> {
-        let start = Instant::now();
         let healthy = Vec::from_iter(self.running().into_iter().filter(|node| !failed.contains(node)));
+        let served = self.expect_failover(failed, &healthy, streams, ZONE_FAILOVER).await?;
+        println!("served after {served:?} without nodes {failed:?}");
+        Ok(())
+    }
+
+    /// Returns how long it takes until the nodes in `healthy` serve `streams` and new ones. Fails after `limit`.
+    pub async fn expect_failover(
+        &self,
+        failed: &[u64],
+        healthy: &[u64],
+        streams: &[String],
+        limit: Duration,
+    ) -> Result<Duration> {
+        let start = Instant::now();
         loop {
             let view = self.parts(healthy[0]).metadata.view();
             let is_noticed = view.sessions().all(|live| !failed.contains(&live.session.node.0));
             let result = match is_noticed {
-                true => self.check_service_through(&healthy, streams).await,
+                true => self.check_service_through(healthy, streams).await,
                 false => Err(anyhow::anyhow!("a failed node is still registered")),
             };
-            ensure!(start.elapsed() <= ZONE_FAILOVER, "no service without nodes {failed:?}: {result:?}");
+            let elapsed = start.elapsed();
+            ensure!(elapsed <= limit, "no service after {elapsed:?} without nodes {failed:?}: {result:?}");
             if result.is_ok() {
-                println!("served after {:?} without nodes {failed:?}", start.elapsed());
-                return Ok(());
+                return Ok(elapsed);
             }
             sleep_ms(100).await;
         }

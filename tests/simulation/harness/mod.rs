@@ -34,6 +34,7 @@ pub use container::Container;
 pub use database::{Database, Held, Lag};
 pub use dns::Answer;
 pub use executor::{run, run_isolated};
+pub use fleet::ZONE_FAILOVER;
 pub use node_fault::{FORWARD, NodeFault};
 pub use nodes::{NODES, next};
 pub use reader::{Ending, Reader};

@@ -15,5 +15,6 @@ mod outages;
 mod planted;
 mod replies;
 mod revivals;
+mod scale;
 mod seeds;
 mod wrong_store;

@@ -10,7 +10,7 @@
 use super::chaos::{Options, Report, simulate, wal_of};
 use super::{
     any_node, availability, constraints, containers, database_failover, disaster, fleet, no_retry, outages,
-    replies, revivals, wrong_store,
+    replies, revivals, scale, wrong_store,
 };
 use crate::harness::Wal;
 use headwater_env::sim::SHARED_MOUNT;
@@ -22,6 +22,8 @@ use std::sync::Mutex;
 /// Seeds per child process. A node is built to live as long as its process and does not free all of its
 /// memory when it is dropped.
 const BATCH: usize = 10;
+/// The most seeds at 50 nodes in a long run. Each takes about a minute.
+const MAX_LARGE_SEEDS: u64 = 10;
 
 /// A seeded workload and the test that runs its seeds in one process.
 #[derive(Clone, Copy)]
@@ -36,6 +38,9 @@ pub const NO_RETRY: Workload = Workload { simulate: no_retry::simulate, test: "a
 pub const AVAILABILITY: Workload =
     Workload { simulate: availability::simulate, test: "a_few_availability_seeds_pass" };
 pub const FLEET: Workload = Workload { simulate: fleet::simulate, test: "a_few_fleet_seeds_pass" };
+pub const SCALE: Workload = Workload { simulate: scale::simulate_small, test: "a_few_scale_seeds_pass" };
+pub const LARGE_SCALE: Workload =
+    Workload { simulate: scale::simulate_large, test: "a_few_large_scale_seeds_pass" };
 pub const CONTAINERS: Workload =
     Workload { simulate: containers::simulate, test: "a_few_container_seeds_pass" };
 pub const DISASTER: Workload = Workload { simulate: disaster::simulate, test: "a_few_disasters_pass" };
@@ -51,11 +56,12 @@ pub const REPLIES: Workload = Workload { simulate: replies::simulate, test: "a_f
 pub const DATABASE_FAILOVER: Workload =
     Workload { simulate: database_failover::simulate, test: "a_few_database_failovers_pass" };
 
-const OTHER_WORKLOADS: [Workload; 13] = [
+const OTHER_WORKLOADS: [Workload; 14] = [
     ANY_NODE,
     NO_RETRY,
     AVAILABILITY,
     FLEET,
+    SCALE,
     CONTAINERS,
     DISASTER,
     WAL_STORES,
@@ -75,7 +81,7 @@ fn seeds(first: u64, count: u64) -> Range<u64> {
 
 fn replay_command(workload: Workload, seeds: &Range<u64>) -> String {
     format!(
-        "HEADWATER_SEED={} HEADWATER_SIMULATIONS={} tests/run --test simulation {}",
+        "HEADWATER_SEED={} HEADWATER_SIMULATIONS={} tests/run --test simulation --run-ignored all {}",
         seeds.start,
         seeds.end - seeds.start,
         workload.test
@@ -85,7 +91,12 @@ fn replay_command(workload: Workload, seeds: &Range<u64>) -> String {
 /// Runs seeds in a child process. The error is its output.
 fn run_in_child(workload: Workload, seeds: Range<u64>, trace_dir: Option<&Path>) -> Result<(), String> {
     let output = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", &format!("workloads::seeds::{}", workload.test), "--nocapture"])
+        .args([
+            "--exact",
+            &format!("workloads::seeds::{}", workload.test),
+            "--include-ignored",
+            "--nocapture",
+        ])
         .env("HEADWATER_SEED", seeds.start.to_string())
         .env("HEADWATER_SIMULATIONS", (seeds.end - seeds.start).to_string())
         .envs(trace_dir.map(|dir| ("HEADWATER_TRACE_DIR", dir)))
@@ -121,6 +132,17 @@ fn a_few_availability_seeds_pass() {
 #[test]
 fn a_few_fleet_seeds_pass() {
     run_here(FLEET, seeds(1, 2));
+}
+
+#[test]
+fn a_few_scale_seeds_pass() {
+    run_here(SCALE, seeds(1, 1));
+}
+
+#[test]
+#[ignore = "long"]
+fn a_few_large_scale_seeds_pass() {
+    run_here(LARGE_SCALE, seeds(1, 1));
 }
 
 #[test]
@@ -232,6 +254,19 @@ fn many_fleet_seeds_pass() {
 
 #[test]
 #[ignore = "long"]
+fn many_scale_seeds_pass() {
+    run_in_parallel(SCALE, seeds(1, 100));
+}
+
+#[test]
+#[ignore = "long"]
+fn many_large_scale_seeds_pass() {
+    let Range { start, end } = seeds(1, MAX_LARGE_SEEDS);
+    run_in_batches(LARGE_SCALE, start..end.min(start + MAX_LARGE_SEEDS), 1);
+}
+
+#[test]
+#[ignore = "long"]
 fn many_container_seeds_pass() {
     run_in_parallel(CONTAINERS, seeds(1, 500));
 }
@@ -285,7 +320,12 @@ fn many_database_failovers_pass() {
 }
 
 fn run_in_parallel(workload: Workload, seeds: Range<u64>) {
-    let batches = seeds.clone().step_by(BATCH).map(|first| first..seeds.end.min(first + BATCH as u64));
+    run_in_batches(workload, seeds, BATCH);
+}
+
+/// Runs `size` seeds in each child process, with one child for each core.
+fn run_in_batches(workload: Workload, seeds: Range<u64>, size: usize) {
+    let batches = seeds.clone().step_by(size).map(|first| first..seeds.end.min(first + size as u64));
     let (batches, failed) = (Mutex::new(batches), Mutex::new(Vec::new()));
     let next_batch = || batches.lock().unwrap().next();
     std::thread::scope(|scope| {
@@ -359,4 +399,5 @@ fn many_seeds_give_the_same_trace_in_two_processes() {
             reproduce(workload, seed);
         }
     }
+    reproduce(LARGE_SCALE, first);
 }
