@@ -275,6 +275,10 @@ async fn cover_subscriptions(coverage: &mut Coverage, node: &Node) -> Result<()>
     for (status, body) in [(201, spec("a")), (200, spec("a")), (409, spec("b")), (400, "{}".to_owned())] {
         coverage.request(node, status, "PUT", &hook, &[], &body).await?;
     }
+    let change = json!({ "lease_ttl_ms": 5_000 }).to_string();
+    for (status, target, body) in [(200, &hook, &*change), (400, &hook, "{"), (404, &unknown, &change)] {
+        coverage.request(node, status, "PATCH", target, &[], body).await?;
+    }
     coverage.request(node, 200, "GET", "/described/__ds/jwks.json", &[("cookie", "a=b")], "").await?;
     coverage.request(node, 200, "GET", &hook, &[], "").await?;
     coverage.request(node, 404, "GET", &unknown, &[], "").await?;
@@ -326,7 +330,7 @@ async fn cover_bodies(coverage: &mut Coverage, node: &Node, stream: &str) -> Res
     let on = |rest: &str| format!("{RESERVED}/pull{rest}");
     let reserved = [on("/streams"), on("/claim"), on("/ack"), on("/callback"), on("/release")];
     let reserved = reserved.into_iter().map(|target| ("POST", target));
-    let reserved = reserved.chain([("PUT", on("")), ("POST", BATCH.to_owned())]);
+    let reserved = reserved.chain([("PUT", on("")), ("PATCH", on("")), ("POST", BATCH.to_owned())]);
     let large = "x".repeat((1 << 20) + 1);
     let mut unfinished = Vec::new();
     for (method, target) in reserved {
@@ -378,6 +382,7 @@ async fn cover_reserved_without_a_quorum(coverage: &mut Coverage, node: &Node) -
         ("POST", "/described/trimmed/__ds/renew".to_owned(), String::new()),
         ("GET", pull.clone(), String::new()),
         ("PUT", pull.clone(), spec),
+        ("PATCH", pull.clone(), json!({ "lease_ttl_ms": 5_000 }).to_string()),
         ("DELETE", pull.clone(), String::new()),
         ("POST", format!("{pull}/streams"), json!({ "streams": ["a"] }).to_string()),
         ("DELETE", format!("{pull}/streams/a"), String::new()),
@@ -491,6 +496,8 @@ fn client_responses_are_documented_and_allow_cors() {
             "__ds/signed-urls",
             "__ds/appends 401",
             "__ds/appends 429",
+            // Before an upgrade is finalized.
+            "PATCH /{root}/__ds/subscriptions/{subscription} 409",
             // When the upload budget is spent, and when entries finish at different times.
             "__ds/appends 503",
             "__ds/appends 200 x-accel-buffering",

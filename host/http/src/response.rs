@@ -11,8 +11,10 @@ use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Response, StatusCode};
 use http_body_util::BodyExt;
 
-/// Methods that streams support, also across origins.
+/// Methods that streams support.
 pub const ALLOWED_METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, POST, PUT, DELETE, OPTIONS");
+/// Methods that pages of other origins may use. Only subscriptions support `PATCH`.
+const CORS_METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS");
 /// Request headers allowed across origins.
 const ALLOWED_HEADERS: HeaderValue = HeaderValue::from_static(
     "content-type, authorization, if-none-match, stream-seq, stream-expected-offset, stream-ttl, \
@@ -74,7 +76,7 @@ pub fn into_bytes(mut response: Response<Body>) -> Response<Bytes> {
 pub fn preflight(requested: &HeaderMap) -> Response<Body> {
     let mut response = empty(StatusCode::NO_CONTENT);
     let headers = response.headers_mut();
-    headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, ALLOWED_METHODS);
+    headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, CORS_METHODS);
     // Allow every requested header: nothing depends on a header that a page could not set.
     let lines: Vec<_> =
         requested.get_all(header::ACCESS_CONTROL_REQUEST_HEADERS).iter().map(HeaderValue::as_bytes).collect();

@@ -187,6 +187,12 @@ impl EntryHash<SubscriptionId> for Arc<Subscription> {
     }
 }
 
+impl EntryHash<SubscriptionId> for OriginalSettings {
+    fn hash_entry(&self, subscription: &SubscriptionId) -> Sums {
+        Sums::fencing(hash("original settings", &(subscription, self)))
+    }
+}
+
 impl EntryHash<StreamId> for Cursor {
     fn hash_entry(&self, stream: &StreamId) -> Sums {
         Sums::fencing(hash("cursor", &(stream, self)))

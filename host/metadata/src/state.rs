@@ -30,7 +30,7 @@ use crate::storage::Storage;
 use crate::storage::layer::{Index, Layer, Unhashed};
 use crate::storage::streams::StreamTable;
 use crate::subscription::follow::Following;
-use crate::subscription::model::{SigningKey, Subscription};
+use crate::subscription::model::{OriginalSettings, SigningKey, Subscription};
 use crate::tenant::{Quotas, Usage};
 use crate::version::V14;
 use crate::wal_server::{Doubt, WalServers};
@@ -90,6 +90,7 @@ pub struct State {
     /// The log index at which a subscription was last created or linked to a stream.
     pub(crate) interests_index: u64,
     pub(crate) subscriptions: Table<SubscriptionId, Arc<Subscription>>,
+    pub(crate) original_settings: Table<SubscriptionId, OriginalSettings>,
     pub(crate) signing_keys: Table<u64, SigningKey>,
     pub(crate) pins: Table<u64, Pin>,
     pub(crate) archive_floor: ArchiveFloor,
@@ -221,6 +222,7 @@ impl State {
             next_subscription: SubscriptionId(1),
             interests_index: 0,
             subscriptions: Table::new(),
+            original_settings: Table::new(),
             signing_keys: Table::new(),
             pins: Table::new(),
             archive_floor: ArchiveFloor::default(),
@@ -274,6 +276,7 @@ impl State {
         sums.add(self.closings.sums());
         sums.add(self.quotas.sums());
         sums.add(self.subscriptions.sums());
+        sums.add(self.original_settings.sums());
         sums.add(self.signing_keys.sums());
         sums.add(self.pins.sums());
         sums.add(self.tokens.sums());

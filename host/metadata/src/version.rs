@@ -21,8 +21,10 @@ pub const V18: u32 = 18;
 pub const V19: u32 = 19;
 /// Adds close timers and close reasons. Records which objects are referenced, and not only how many.
 pub const V20: u32 = 20;
+/// Lets a subscription be changed.
+pub const V21: u32 = 21;
 /// The newest version that this build supports.
-pub const LATEST: u32 = V20;
+pub const LATEST: u32 = V21;
 
 /// Whether this build can read and write `version`.
 pub const fn is_supported(version: u32) -> bool {
@@ -68,6 +70,7 @@ impl Command {
         use Command::*;
         // No wildcard, so that a new command does not compile until it has a version.
         match self {
+            Subscribe(crate::Subscribe::Change { .. }) => V21,
             SetNode { .. }
             | Evict { .. }
             | Disown { .. }

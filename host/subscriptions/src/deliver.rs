@@ -67,7 +67,9 @@ impl Inner {
 
         let now_ms = self.agreed_ms().await;
         let again_ms = |now_ms| {
-            let failures = subscription.retry.map_or(0, |retry| retry.failures);
+            // Read again, because a change of the URL during the delivery has reset the backoff.
+            let retry = self.log.view().subscription(id).and_then(|it| it.retry);
+            let failures = retry.map_or(0, |retry| retry.failures);
             now_ms + retry_delay_ms(failures, self.env.entropy.u64())
         };
         let command = match delivered {

@@ -263,6 +263,24 @@ impl Subscriptions {
         Ok((view.subscription(id).cloned().ok_or(SubscriptionError::Missing)?, applied))
     }
 
+    /// Changes the settings of a subscription, and returns it. Needs cluster version 21.
+    #[doc(hidden)]
+    pub async fn change(
+        &self,
+        root: &str,
+        name: &str,
+        change: SubscriptionChange,
+    ) -> Result<Arc<Subscription>, RequestError> {
+        let inner = &self.inner;
+        let id = inner.find(root, name).await?.id;
+        if let Some(url) = &change.url {
+            inner.sender.check(url).await?;
+        }
+
+        inner.propose(Subscribe::Change { subscription: id, change }).await?;
+        Ok(inner.log.view().subscription(id).cloned().ok_or(SubscriptionError::Missing)?)
+    }
+
     /// Returns a subscription and the uncommitted ends of its streams.
     pub async fn find(&self, root: &str, name: &str) -> Result<(Arc<Subscription>, Tails), RequestError> {
         let subscription = self.inner.find(root, name).await?;

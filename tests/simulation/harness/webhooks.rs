@@ -1,6 +1,6 @@
 //! A webhook receiver on the simulated network.
 
-use super::Cluster;
+use super::{Cluster, sleep_ms};
 use bytes::Bytes;
 use headwater_env::{BoxFuture, Connection, Listener, Net};
 use http_body_util::{BodyExt, Full};
@@ -35,19 +35,31 @@ impl Net for PortForward {
 }
 
 impl Cluster {
-    /// Starts a worker that completes every wake, except that it never responds at `/hang`. Returns the bodies that it has received.
+    /// Starts a worker, and returns the bodies that it has received, each with its `request_path`.
+    ///
+    /// It completes every wake: at `/slow` after two seconds. At `/accept` it leaves that to a callback, and at
+    /// `/hang` it neither records nor answers the request.
     pub async fn receive_webhooks(&self) -> watch::Receiver<Vec<Value>> {
         let listener = self.world.env("worker").net.bind(WEBHOOK_ADDRESS.parse().unwrap()).await.unwrap();
         let (calls, received) = watch::channel(Vec::new());
         let service = service_fn(move |request: http::Request<Incoming>| {
             let calls = calls.clone();
             async move {
-                if request.uri().path() == "/hang" {
+                let path = request.uri().path().to_owned();
+                if path == "/hang" {
                     std::future::pending::<()>().await;
                 }
+
                 let body = request.into_body().collect().await?.to_bytes();
-                calls.send_modify(|calls| calls.push(serde_json::from_slice(&body).unwrap()));
-                Ok::<_, hyper::Error>(http::Response::new(Full::new(Bytes::from(r#"{"done":true}"#))))
+                let mut call: Value = serde_json::from_slice(&body).unwrap();
+                call["request_path"] = path.as_str().into();
+                calls.send_modify(|calls| calls.push(call));
+
+                if path == "/slow" {
+                    sleep_ms(2_000).await;
+                }
+                let answer = if path == "/accept" { "{}" } else { r#"{"done":true}"# };
+                Ok::<_, hyper::Error>(http::Response::new(Full::new(Bytes::from(answer))))
             }
         });
         tokio::spawn(async move {

@@ -30,8 +30,8 @@ fn full_quotas(nearest: &[PrefixUse]) -> Option<Finding> {
 fn failing_deliveries(view: &View) -> Option<Finding> {
     let path = |it: &Subscription| format!("{}__ds/subscriptions/{}", it.interest.root, it.name);
     let list = list(failing_subscriptions(view), path)?;
-    let remedy = "run `headwater subscriptions` to see the last error of each, then repair the receiver or \
-                  delete the subscription";
+    let remedy = "run `headwater subscriptions` to see the last error of each, then repair the receiver, \
+                  change the URL with PATCH, or delete the subscription";
     Some(warning("subscriptions_failing", format!("wakes keep failing for {list}"), remedy))
 }
 

@@ -108,6 +108,7 @@ fn parse_reserved(root: &str, rest: &str, method: &Method, body: &[u8]) {
                 assert!(spec.interest.paths.iter().all(|path| !path.is_empty() && !path.starts_with('/')));
             }
         }
+        Some(Resource::Subscription(_)) if method == Method::PATCH => drop(body::change(body)),
         Some(Resource::Streams(_)) => drop(body::streams(body)),
         Some(Resource::Action(_, Action::Claim)) => drop(body::worker(body)),
         Some(Resource::Action(_, action)) => {

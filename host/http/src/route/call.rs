@@ -82,7 +82,7 @@ impl PolicyInput<'_> {
     /// Any node serves the subscription API, so only a rejection applies to it.
     pub async fn admit_reserved(&self, deadline: Duration) -> Result<(), Problem> {
         let operation = match self.head.method {
-            Method::PUT => Operation::Create,
+            Method::PUT | Method::PATCH => Operation::Create,
             Method::POST => Operation::Append,
             Method::DELETE => Operation::Delete,
             _ => Operation::Read,

@@ -80,6 +80,7 @@ impl Apply<'_> {
             }
             Subscribe::Ack(ack) => self.ack(ack),
             Subscribe::AddKey { key, known } => self.add_key(key, *known),
+            Subscribe::Change { subscription, change } => self.change_settings(*subscription, change),
         }
     }
 
@@ -87,13 +88,10 @@ impl Apply<'_> {
         Ok(self.state.subscription(id).cloned().ok_or(SubscriptionError::Missing)?)
     }
 
-    /// An identical configuration is redundant, even if streams were linked since.
+    /// An identical configuration is redundant, even if streams were linked or settings changed since.
     fn create_subscription(&mut self, new: &NewSubscription) -> CommandResult {
-        let configuration = (&new.interest, &new.delivery, new.lease_ms, &new.description);
-        let exact = digest_of("declared", &configuration);
-        let declared = if self.state.normalizes_names() { canonical_digest(new) } else { exact };
         if let Some(there) = self.state.subscription_by_name(&new.interest.root, &new.name) {
-            return match [declared, exact].contains(&there.declared) {
+            return match self.is_as_created(there, new) || self.is_as_changed(there, new) {
                 true => redundant(Subscribed::Subscription(there.id)),
                 false => Err(SubscriptionError::Taken.into()),
             };
@@ -117,6 +115,7 @@ impl Apply<'_> {
         }
 
         let id = self.state.next_subscription;
+        let declared = self.declared_digest(new);
         let cursors = match self.state.version >= V18 {
             true => self.implicit_cursors(&new.interest, &new.tails),
             false => self.cursors_at_end(&new.interest, &new.tails)?,
@@ -138,6 +137,74 @@ impl Apply<'_> {
             wake: None,
             retry: None,
             cursors,
+        });
+        applied(Subscribed::Subscription(id))
+    }
+
+    fn declared_digest(&self, new: &NewSubscription) -> Digest {
+        if self.state.normalizes_names() { canonical_digest(new) } else { exact_digest(new) }
+    }
+
+    /// Whether `new` repeats the create of a subscription.
+    fn is_as_created(&self, existing: &Subscription, new: &NewSubscription) -> bool {
+        [self.declared_digest(new), exact_digest(new)].contains(&existing.declared)
+    }
+
+    /// Whether `new` has the current settings of a changed subscription, and its original or current streams.
+    fn is_as_changed(&self, existing: &Subscription, new: &NewSubscription) -> bool {
+        let Some(original) = self.state.original_settings.get(&existing.id) else { return false };
+        let has_current_settings = canonical_delivery(&new.delivery)
+            == canonical_delivery(&existing.delivery)
+            && new.lease_ms == existing.lease_ms
+            && new.description == existing.description;
+        if !has_current_settings {
+            return false;
+        }
+
+        // Links change the interest, so the original one is known only through the digest.
+        let OriginalSettings { delivery, lease_ms, description } = original.clone();
+        let with_original_settings = NewSubscription { delivery, lease_ms, description, ..new.clone() };
+        self.is_as_created(existing, &with_original_settings)
+            || new.interest.canonical() == existing.interest.canonical()
+    }
+
+    /// A new URL ends the backoff, which was due to failures of the old one.
+    fn change_settings(&mut self, id: SubscriptionId, change: &SubscriptionChange) -> CommandResult {
+        let old = self.subscribed(id)?;
+        check_change(&old, change)?;
+
+        let delivery = change.url.clone().map_or_else(|| old.delivery.clone(), Delivery::Webhook);
+        let lease_ms = change.lease_ms.unwrap_or(old.lease_ms);
+        let description = match &change.description {
+            Some(DescriptionChange::Set(text)) => Some(text.clone()),
+            Some(DescriptionChange::Remove) => None,
+            None => old.description.clone(),
+        };
+        let origin = change.origin.as_ref().unwrap_or(&old.origin).clone();
+
+        let is_unchanged = delivery == old.delivery
+            && lease_ms == old.lease_ms
+            && description == old.description
+            && origin == old.origin;
+        if is_unchanged {
+            return redundant(Subscribed::Subscription(id));
+        }
+        self.check_capacity()?;
+
+        let original = OriginalSettings {
+            delivery: old.delivery.clone(),
+            lease_ms: old.lease_ms,
+            description: old.description.clone(),
+        };
+        self.state.keep_original_settings(id, original);
+        self.state.change_subscription(id, &[], |subscription| {
+            if delivery != subscription.delivery {
+                subscription.retry = None;
+            }
+            subscription.delivery = delivery;
+            subscription.lease_ms = lease_ms;
+            subscription.description = description;
+            subscription.origin = origin;
         });
         applied(Subscribed::Subscription(id))
     }
@@ -412,7 +479,11 @@ impl Apply<'_> {
         }
 
         let streams: Vec<StreamId> = forward.iter().map(|(stream, _)| *stream).collect();
-        let until_ms = ack.now_ms.saturating_add(subscription.lease_ms);
+        let mut until_ms = ack.now_ms.saturating_add(subscription.lease_ms);
+        if self.state.original_settings.get(&ack.subscription).is_some() {
+            // The lease may have been shortened. The worker keeps the time that it was already granted.
+            until_ms = until_ms.max(wake.until_ms);
+        }
         self.state.change_subscription(ack.subscription, &streams, |subscription| {
             forward.iter().for_each(|(stream, position)| subscription.cursors.set(*stream, *position));
             subscription.retry = None;
@@ -453,13 +524,40 @@ fn current_wake(subscription: &Subscription, generation: u64) -> Result<&Wake, S
     wake.ok_or(SubscriptionError::Fenced { generation: subscription.generation })
 }
 
+/// Identifies a configuration as it is spelled.
+fn exact_digest(new: &NewSubscription) -> Digest {
+    digest_of("declared", &(&new.interest, &new.delivery, new.lease_ms, &new.description))
+}
+
 /// Identifies a configuration, however its paths are spelled.
 fn canonical_digest(new: &NewSubscription) -> Digest {
-    let delivery = match &new.delivery {
+    let delivery = canonical_delivery(&new.delivery);
+    digest_of("declared", &(new.interest.canonical(), delivery, new.lease_ms, &new.description))
+}
+
+fn canonical_delivery(delivery: &Delivery) -> Delivery {
+    match delivery {
         Delivery::WakeStream(path) => Delivery::WakeStream(normalize_escapes(path).into()),
         webhook => webhook.clone(),
-    };
-    digest_of("declared", &(new.interest.canonical(), delivery, new.lease_ms, &new.description))
+    }
+}
+
+fn check_change(subscription: &Subscription, change: &SubscriptionChange) -> Result<(), Rejection> {
+    let needs_webhook = change.url.is_some() || change.origin.is_some();
+    if needs_webhook && !matches!(subscription.delivery, Delivery::Webhook(_)) {
+        return Err(SubscriptionError::NotWebhook.into());
+    }
+
+    if let Some(url) = &change.url {
+        check_text("the URL", url)?;
+    }
+    if let Some(DescriptionChange::Set(text)) = &change.description {
+        check_text("the description", text)?;
+    }
+    if let Some(Origin::Url(origin)) = &change.origin {
+        check_text("the callback origin", origin)?;
+    }
+    Ok(())
 }
 
 fn check_size(new: &NewSubscription) -> Result<(), Rejection> {

@@ -22,7 +22,7 @@ use crate::removal::Removal;
 use crate::salt::OffsetSalt;
 use crate::state::State;
 use crate::storage::Sink;
-use crate::subscription::model::{SigningKey, Subscription};
+use crate::subscription::model::{OriginalSettings, SigningKey, Subscription};
 use crate::tenant::Quotas;
 use crate::version::{V14, V15};
 use crate::wal_server::{Doubt, WalServers};
@@ -77,6 +77,7 @@ pub(crate) fn encode(state: &State, out: Vec<u8>) -> Vec<u8> {
             dropping: state.dropping.map().keys().copied().collect(),
             erasure: state.erasure,
             archive_snapshot_ms: state.archive_snapshot_ms,
+            original_settings: state.original_settings.map().clone().into_iter().collect(),
         },
     };
 
@@ -151,6 +152,9 @@ fn restore<const FORMAT: u32>(mut state: State, image: OwnedImage<FORMAT>) -> Re
         if state.subscriptions.get(&subscription.id).is_none() {
             state.restore_subscription(subscription);
         }
+    }
+    for (id, original) in image.added.original_settings {
+        state.keep_original_settings(id, original);
     }
     state.signing_keys = image.signing_keys.into_iter().collect();
 
@@ -257,5 +261,6 @@ extension! {
         32 => erasure: Schedule,
         33 => archive_snapshot_ms: Option<u64>,
         34 => overridden_labels: Vec<(NodeId, OverriddenLabels)>,
+        35 => original_settings: Vec<(SubscriptionId, OriginalSettings)>,
     }
 }

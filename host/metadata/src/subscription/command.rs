@@ -91,6 +91,38 @@ pub enum Subscribe {
         /// applies.
         known: u64,
     },
+    /// Changes the settings of a subscription. Its cursors and its wake stay.
+    #[doc(hidden)]
+    Change {
+        /// The subscription.
+        subscription: SubscriptionId,
+        /// The new settings.
+        change: SubscriptionChange,
+    },
+}
+
+/// New settings for a subscription. Those that are `None` stay as they are.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SubscriptionChange {
+    /// The URL of its webhook.
+    pub url: Option<Arc<str>>,
+    /// Worker lease duration in milliseconds.
+    pub lease_ms: Option<u64>,
+    /// Free-form description.
+    pub description: Option<DescriptionChange>,
+    /// Where the worker of its webhook reaches the cluster.
+    pub origin: Option<Origin>,
+}
+
+/// A change of a description. MessagePack could not tell the values of a nested `Option` apart.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DescriptionChange {
+    /// Replaces it.
+    Set(Arc<str>),
+    /// Removes it.
+    Remove,
 }
 
 /// The parameters of a new subscription.
@@ -139,7 +171,7 @@ pub struct Ack {
 /// The result of a subscription command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Subscribed {
-    /// `Create`: the new or existing subscription.
+    /// `Create`, `Change`: the new or existing subscription.
     Subscription(SubscriptionId),
     /// `Wake`, `Claim`, `Ack`: a wake was issued or claimed.
     Woken {
@@ -161,7 +193,10 @@ pub enum SubscriptionError {
     #[error("the subscription does not exist")]
     Missing,
     /// The name is taken.
-    #[error("a subscription with this id exists with a different configuration")]
+    #[error(
+        "a subscription with this id exists with a different configuration: use PATCH to change its URL, \
+         lease or description and keep its cursors"
+    )]
     Taken,
     /// The operation requires pull-wake delivery.
     #[error("operation requires a pull-wake subscription")]
@@ -189,4 +224,7 @@ pub enum SubscriptionError {
     /// The total size limit of all subscriptions is reached.
     #[error("cluster subscription limit reached: delete unused subscriptions")]
     NoRoom,
+    /// The change requires webhook delivery.
+    #[error("a pull-wake subscription has no webhook URL or callback origin to change")]
+    NotWebhook,
 }

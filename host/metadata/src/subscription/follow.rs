@@ -55,6 +55,13 @@ fn bytes_of(subscription: &Subscription) -> u64 {
     (PER_SUBSCRIPTION + one.sum::<usize>() + paths.sum::<usize>()) as u64
 }
 
+/// Size of the strings in a subscription's original settings.
+fn bytes_of_original(original: &OriginalSettings) -> u64 {
+    let (Delivery::Webhook(target) | Delivery::WakeStream(target)) = &original.delivery;
+    let description = original.description.as_deref().unwrap_or_default();
+    (target.len() + description.len()) as u64
+}
+
 /// Memory overhead of a subscription, excluding its strings.
 const PER_SUBSCRIPTION: usize = 1 << 10;
 /// Memory overhead of a path, excluding its text.
@@ -297,11 +304,14 @@ impl State {
         let Some(new) = self.subscriptions.get(&id).cloned() else { return };
         self.derived.following.cursors += new.cursors.len() as u64;
         self.derived.following.cursors -= old.cursors.len() as u64;
-        if !Arc::ptr_eq(&old.interest, &new.interest) {
+        let has_new_interest = !Arc::ptr_eq(&old.interest, &new.interest);
+        if has_new_interest {
             let old_keys = self.index_keys(&old.interest);
             let keys = self.index_keys(&new.interest);
             self.derived.following.drop_anchors(id, old_keys);
             self.derived.following.add_anchors(id, keys);
+        }
+        if has_new_interest || old.delivery != new.delivery || old.description != new.description {
             self.derived.following.bytes += bytes_of(&new);
             self.derived.following.bytes -= bytes_of(&old);
         }
@@ -310,6 +320,14 @@ impl State {
             self.derived.following.mark(id, *stream, news);
         }
         self.index_schedule(&new);
+    }
+
+    /// Records the settings that a subscription was created with, unless an earlier change has.
+    pub(crate) fn keep_original_settings(&mut self, id: SubscriptionId, original: OriginalSettings) {
+        if self.original_settings.get(&id).is_none() {
+            self.derived.following.bytes += bytes_of_original(&original);
+            self.original_settings.insert(id, original);
+        }
     }
 
     /// Removes a subscription.
@@ -325,6 +343,9 @@ impl State {
         following.unread.remove(&id);
         self.storage.cleared.extend([Tag::Cursors.of(id.0), Tag::Unread.of(id.0)]);
         self.subscriptions.remove(&id);
+        if let Some(original) = self.original_settings.remove(&id) {
+            self.derived.following.bytes -= bytes_of_original(&original);
+        }
     }
 
     /// Gives the followers that are newer than a stream a cursor at its end, which is about to move.

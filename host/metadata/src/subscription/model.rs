@@ -114,6 +114,14 @@ impl Subscription {
     }
 }
 
+/// The settings that a changed subscription was created with. Its `declared` digest covers these.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct OriginalSettings {
+    pub(crate) delivery: Delivery,
+    pub(crate) lease_ms: u64,
+    pub(crate) description: Option<Arc<str>>,
+}
+
 /// One generation of a subscription: a wake that is pending, delivered or being processed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wake {

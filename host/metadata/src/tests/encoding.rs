@@ -92,10 +92,11 @@ fn variant_names_and_positions_are_pinned() {
     check_variants::<Origin>("Node Url");
     check_variants::<crate::access::AccessCommand>("CreateToken RevokeToken AddUrlKey");
     check_variants::<PinCommand>("Acquire Renew Release Expire");
-    check_variants::<Subscribe>("Create Delete Link Unlink Wake Delivered Failed Claim Ack AddKey");
+    check_variants::<Subscribe>("Create Delete Link Unlink Wake Delivered Failed Claim Ack AddKey Change");
+    check_variants::<DescriptionChange>("Set Remove");
     check_variants::<Subscribed>("Subscription Woken Idle Done");
     check_variants::<SubscriptionError>(
-        "Missing Taken NotPullWake Claimed Fenced NotFollowed TooLarge NoRoom",
+        "Missing Taken NotPullWake Claimed Fenced NotFollowed TooLarge NoRoom NotWebhook",
     );
 }
 

@@ -45,6 +45,7 @@ pub(crate) fn check(state: &State) {
     sums.add(state.default_ttls.recount().sums);
     sums.add(state.quotas.recomputed());
     sums.add(state.subscriptions.recomputed());
+    sums.add(state.original_settings.recomputed());
     sums.add(state.signing_keys.recomputed());
     sums.add(state.pins.recomputed());
     sums.add(state.tokens.recomputed());

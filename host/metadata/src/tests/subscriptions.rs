@@ -2,6 +2,8 @@
 
 #![allow(clippy::manual_is_multiple_of, reason = "a remainder is a case here, seldom a multiple")]
 
+mod changes;
+
 use super::*;
 use crate::apply::MAX_OVERLAPPING_PATTERNS;
 use std::collections::BTreeSet;
@@ -39,7 +41,7 @@ fn key(n: u8) -> SigningKey {
     SigningKey { public: [n; 32], sealed: vec![n].into(), created_ms: 1 }
 }
 
-/// One command of each kind.
+/// One command of each kind that version 14 has.
 pub(super) fn one_of_each(subscription: SubscriptionId) -> [Subscribe; 10] {
     [
         Subscribe::Create(new("s", Some("**"), &[], hook())),
@@ -104,6 +106,19 @@ pub(super) fn any(state: &State, (_, kind, which, x, y): (u8, u8, u8, u8, u8)) -
         6 if y % 2 == 0 => Subscribe::Delivered { subscription, generation, now_ms },
         6 => Subscribe::Failed { subscription, generation, again_ms: now_ms + 9 },
         7 => Subscribe::Claim { subscription, worker: path, wake, tails, now_ms },
+        8 if state.version() >= version::V21 && y % 2 == 0 => {
+            let change = SubscriptionChange {
+                url: (x % 2 == 0).then(|| format!("https://worker.example/{path}").into()),
+                lease_ms: (x % 3 == 0).then_some(LEASE + u64::from(y)),
+                description: Some(if x % 5 == 0 {
+                    DescriptionChange::Remove
+                } else {
+                    DescriptionChange::Set(path)
+                }),
+                origin: None,
+            };
+            Subscribe::Change { subscription, change }
+        }
         _ => {
             let unread = state.unread(subscription).next().cloned().or(stream);
             let acks: Vec<_> =

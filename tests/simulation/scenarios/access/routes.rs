@@ -47,6 +47,7 @@ const CLIENT_ROUTES: &[(&str, Need, &str, u16)] = &[
     ("HEAD /__ds/ready", Need::Nothing, "", 200),
     ("GET /{root}/__ds/jwks.json", Need::Nothing, "", 200),
     ("PUT /{root}/__ds/subscriptions/{subscription}", SUBSCRIBE, WEBHOOK, 201),
+    ("PATCH /{root}/__ds/subscriptions/{subscription}", SUBSCRIBE, r#"{"lease_ttl_ms":5000}"#, 200),
     ("GET /{root}/__ds/subscriptions/{subscription}", SUBSCRIBE, "", 200),
     ("POST /{root}/__ds/subscriptions/{subscription}/streams", SUBSCRIBE, r#"{"streams":["t"]}"#, 204),
     ("DELETE /{root}/__ds/subscriptions/{subscription}/streams/{stream}", SUBSCRIBE, "", 204),
@@ -364,6 +365,9 @@ fn a_worker_is_woken_through_a_stream_on_another_node() {
         let subscriber = cluster.token("/a/", &["subscribe"]).await?.text;
         cluster.call(3, &subscriber, "PUT", path, &body).await?.expect(403)?;
         cluster.call(3, &root, "PUT", path, &body).await?.expect(201)?;
+        let change = r#"{"lease_ttl_ms":60000}"#;
+        cluster.call(ENTRY, &subscriber, "PATCH", path, change).await?.expect(403)?;
+        cluster.call(ENTRY, &root, "PATCH", path, change).await?.expect(200)?;
         cluster.call(3, &root, "POST", "/a/job", "work").await?.expect(204)?;
         until(|| cluster.parts(OWNER).subscriptions.counters().wake_events == 1).await;
 

@@ -1,4 +1,5 @@
 //! Subscriptions that wake pull workers or call webhooks.
 
+mod changes;
 mod pull;
 mod webhooks;

@@ -1,9 +1,10 @@
 //! Parses and validates the JSON bodies of subscription requests. Pure.
 
-use headwater_metadata::{Delivery, Interest, glob};
+use crate::cors::parse_origin;
+use headwater_metadata::{Delivery, DescriptionChange, Interest, Origin, SubscriptionChange, glob};
 use headwater_node_subscriptions::AckRequest;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -72,12 +73,66 @@ pub fn subscription(root: &str, body: &[u8]) -> Result<SubscriptionSpec, Invalid
     if pattern.is_none() && paths.is_empty() {
         return invalid("a subscription needs a pattern, streams, or both");
     }
-    let lease_ms = create.lease_ttl_ms.unwrap_or(DEFAULT_LEASE_MS);
+    let lease_ms = check_lease(create.lease_ttl_ms.unwrap_or(DEFAULT_LEASE_MS))?;
+    let interest = Interest { root: root.into(), pattern: pattern.map(Arc::from), paths, never };
+    Ok(SubscriptionSpec { interest, delivery, lease_ms, description: create.description.map(Arc::from) })
+}
+
+/// Other fields are refused, so that no part of a change is ignored.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Change {
+    #[serde(deserialize_with = "present")]
+    webhook: Option<WebhookChange>,
+    #[serde(deserialize_with = "present")]
+    lease_ttl_ms: Option<u64>,
+    #[serde(deserialize_with = "present")]
+    description: Option<Option<String>>,
+    #[serde(deserialize_with = "present")]
+    callback_origin: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WebhookChange {
+    url: String,
+}
+
+/// Tells a field that is `null` from one that is absent.
+fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(deserializer).map(Some)
+}
+
+/// The change that the body of a `PATCH` describes.
+pub fn change(body: &[u8]) -> Result<SubscriptionChange, Invalid> {
+    let given: Change = read(body)?;
+    let description = given.description.map(|description| match description {
+        Some(text) => DescriptionChange::Set(text.into()),
+        None => DescriptionChange::Remove,
+    });
+
+    Ok(SubscriptionChange {
+        url: given.webhook.map(|webhook| webhook.url.into()),
+        lease_ms: given.lease_ttl_ms.map(check_lease).transpose()?,
+        description,
+        origin: given.callback_origin.as_deref().map(callback_origin).transpose()?,
+    })
+}
+
+fn check_lease(lease_ms: u64) -> Result<u64, Invalid> {
     if !LEASE_MS.contains(&lease_ms) {
         return invalid("lease_ttl_ms must be between 1000 and 600000");
     }
-    let interest = Interest { root: root.into(), pattern: pattern.map(Arc::from), paths, never };
-    Ok(SubscriptionSpec { interest, delivery, lease_ms, description: create.description.map(Arc::from) })
+    Ok(lease_ms)
+}
+
+fn callback_origin(text: &str) -> Result<Origin, Invalid> {
+    match parse_origin(text) {
+        Ok(url) if url.starts_with("http://") || url.starts_with("https://") => Ok(Origin::Url(url.into())),
+        _ => invalid(
+            "callback_origin must be an HTTP or HTTPS origin without a path, such as https://streams.example",
+        ),
+    }
 }
 
 /// The paths of streams that a subscription shall follow, too.

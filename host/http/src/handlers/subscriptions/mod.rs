@@ -64,7 +64,7 @@ impl From<Invalid> for Error {
     }
 }
 
-/// After a 503 the request may have taken effect. Creates and acknowledgements are safe to retry.
+/// After a 503 the request may have taken effect. Creates, changes and acknowledgements are safe to retry.
 impl From<RequestError> for Error {
     fn from(why: RequestError) -> Error {
         let conflict = |code| Error::new(StatusCode::CONFLICT, code, &why);
@@ -73,9 +73,11 @@ impl From<RequestError> for Error {
                 Error::new(StatusCode::NOT_FOUND, "SUBSCRIPTION_NOT_FOUND", why)
             }
             RequestError::ByState(SubscriptionError::Taken) => conflict("SUBSCRIPTION_ALREADY_EXISTS"),
-            RequestError::ByState(SubscriptionError::NotPullWake | SubscriptionError::TooLarge(_)) => {
-                Error::invalid(why)
-            }
+            RequestError::ByState(
+                SubscriptionError::NotPullWake
+                | SubscriptionError::NotWebhook
+                | SubscriptionError::TooLarge(_),
+            ) => Error::invalid(why),
             RequestError::ByState(SubscriptionError::NoRoom) => {
                 Error::new(StatusCode::TOO_MANY_REQUESTS, "TOO_MANY_SUBSCRIPTIONS", why)
             }
@@ -131,7 +133,7 @@ impl Reserved<'_> {
         let method = &self.head.method;
         let allowed: &[Method] = match resource {
             Resource::Keys => &[Method::GET],
-            Resource::Subscription(_) => &[Method::GET, Method::PUT, Method::DELETE],
+            Resource::Subscription(_) => &[Method::GET, Method::PUT, Method::PATCH, Method::DELETE],
             Resource::Stream(..) => &[Method::DELETE],
             Resource::Streams(_) | Resource::Action(..) => &[Method::POST],
         };
@@ -150,7 +152,7 @@ impl Reserved<'_> {
         }
 
         let body = match *method {
-            Method::PUT | Method::POST => exchange.read_body().await?,
+            Method::PUT | Method::PATCH | Method::POST => exchange.read_body().await?,
             _ => bytes::Bytes::new(),
         };
         let result = match body.len() > MAX_BODY {
@@ -159,7 +161,11 @@ impl Reserved<'_> {
                 Err(Error::new(StatusCode::PAYLOAD_TOO_LARGE, "INVALID_REQUEST", text))
             }
             false => {
-                self.authorize_wake_stream(exchange, &body)?;
+                if method == Method::PATCH {
+                    let feature = "changing a subscription";
+                    self.shared.require_version(version::V21, feature, exchange.deadline()).await?;
+                }
+                self.authorize_wake_stream(exchange, &resource, &body).await?;
                 self.shared.with_deadline(exchange.deadline(), self.serve_archived(resource, &body)).await?
             }
         };
@@ -182,13 +188,26 @@ impl Reserved<'_> {
         Ok(is_valid())
     }
 
-    /// A pull-wake subscription appends to its wake stream, so its creator must be allowed to.
-    fn authorize_wake_stream(&self, exchange: &Exchange, body: &[u8]) -> Result<(), Problem> {
-        if let Some(credential) = exchange.credential.as_ref().filter(|_| self.head.method == Method::PUT)
-            && let Ok(SubscriptionSpec { delivery: Delivery::WakeStream(path), .. }) =
-                body::subscription(self.root, body)
-        {
-            credential.grant.require_appending(&canonical_name(&format!("{}{path}", self.root)))?;
+    /// A pull-wake subscription appends to its wake stream, so whoever creates or changes it must be allowed to.
+    async fn authorize_wake_stream(
+        &self,
+        exchange: &mut Exchange,
+        resource: &Resource,
+        body: &[u8],
+    ) -> Result<(), Problem> {
+        let deadline = exchange.deadline();
+        let Some(grant) = exchange.credential.as_ref().map(|it| it.grant.clone()) else { return Ok(()) };
+
+        let delivery = match (resource, &self.head.method) {
+            (_, &Method::PUT) => body::subscription(self.root, body).ok().map(|spec| spec.delivery),
+            (Resource::Subscription(id), &Method::PATCH) => {
+                self.shared.with_quorum(deadline, self.shared.read_barrier(deadline)).await??;
+                self.shared.log.view().subscription_by_name(self.root, id).map(|it| it.delivery.clone())
+            }
+            _ => None,
+        };
+        if let Some(Delivery::WakeStream(path)) = delivery {
+            grant.require_appending(&canonical_name(&format!("{}{path}", self.root)))?;
         }
         Ok(())
     }
@@ -202,6 +221,7 @@ impl Reserved<'_> {
             (Resource::Subscription(id), &Method::PUT) => {
                 self.create(&id, body::subscription(root, body)?).await
             }
+            (Resource::Subscription(id), &Method::PATCH) => self.change(&id, body::change(body)?).await,
             (Resource::Subscription(id), &Method::DELETE) => {
                 service.delete(root, &id).await?;
                 Ok(response::empty(StatusCode::NO_CONTENT))
@@ -252,6 +272,25 @@ impl Reserved<'_> {
         let (found, new) = self.shared.subscriptions.create(new).await?;
         let status = if new { StatusCode::CREATED } else { StatusCode::OK };
         Ok(json_response(status, &self.describe(&found, &Tails::new())))
+    }
+
+    async fn change(&self, id: &str, mut change: SubscriptionChange) -> HandlerResult {
+        // As in a create, a node's own address is replaced by another's while that node is gone.
+        if let Some(Origin::Url(url)) = &change.origin
+            && let Some(node) = self.node_at(url)
+        {
+            change.origin = Some(Origin::Node(node));
+        }
+
+        let changed = self.shared.subscriptions.change(self.root, id, change).await?;
+        Ok(json_response(StatusCode::OK, &self.describe(&changed, &Tails::new())))
+    }
+
+    /// The live node that has this address for clients.
+    fn node_at(&self, url: &str) -> Option<NodeId> {
+        let view = self.shared.log.view();
+        let live = view.sessions().find(|live| live.info.address.trim_end_matches('/') == url)?;
+        Some(live.session.node)
     }
 
     /// The address that the client used, which its workers will use too.

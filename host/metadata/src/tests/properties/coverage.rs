@@ -28,7 +28,7 @@ kinds! {
     RecoverSession KeepLog AcceptLoss UseWalStore SeeWalServer PruneArchive
     PutPolicy RemovePolicy RefusePolicy ActivatePolicy ActivateConfigured ActivateOnProbation EndProbation
     LimitFaults RollBackPolicy ShadowPolicy ShadowConfigured ResetPlacement;
-    Subscribe(Subscribe: Create Delete Link Unlink Wake Delivered Failed Claim Ack AddKey)
+    Subscribe(Subscribe: Create Delete Link Unlink Wake Delivered Failed Claim Ack AddKey Change)
     Access(AccessCommand: CreateToken RevokeToken AddUrlKey)
     Erasure(ErasureCommand: Check Finish SetDeadline)
     Pin(PinCommand: Acquire Renew Release Expire)
