@@ -25,7 +25,6 @@ mod resources;
 mod router;
 mod routes;
 mod set_aside;
-mod settings_history;
 mod state;
 mod wal_stores;
 
@@ -34,5 +33,4 @@ pub use diagnosis::{Diagnosis, DiagnosisSources, Notices, TemporaryData, shell_w
 pub use listener::{Admin, Settings};
 pub use problem::Problem;
 pub use resources::policies::check_policy_name;
-pub use settings_history::SettingsHistory;
 pub use state::AdminState;

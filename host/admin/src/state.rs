@@ -4,7 +4,6 @@ use crate::Problem;
 use crate::diagnosis::Diagnosis;
 use crate::events::EventLog;
 use crate::readiness::VoteGate;
-use crate::settings_history::SettingsHistory;
 use arc_swap::ArcSwapOption;
 use headwater_env::Env;
 use headwater_metadata::NodeId;
@@ -54,8 +53,6 @@ pub struct AdminState {
     pub certificates: Vec<Arc<Certificate>>,
     /// Finds the problems of this node and of the cluster.
     pub diagnosis: Arc<Diagnosis>,
-    /// The settings of past activations.
-    pub settings_history: Arc<SettingsHistory>,
 }
 
 /// The listener's settings and its node. The listener starts first, so that probes work during startup.

@@ -165,10 +165,10 @@ pub struct AuditEntry {
     #[schema(required)]
     pub why: Option<String>,
     /// SHA-256 of the configuration that was activated, shadowed or rolled back, or empty if there was none. Null
-    /// for other changes, and if the responding node has no record of it.
+    /// for other changes, and for most changes before cluster version 21.
     #[schema(required)]
     pub config_digest: Option<String>,
-    /// The failure mode that was activated or rolled back. Null for other changes, and without a record.
+    /// The failure mode that was activated or rolled back. Null for other changes, and whenever `config_digest` is.
     #[schema(required)]
     pub on_failure: Option<FailureMode>,
 }

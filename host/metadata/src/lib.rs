@@ -10,6 +10,7 @@
 //! - `storage/`, `row.rs`, `runs.rs`: the large tables, whose older entries are on a disk
 //! - `canonical.rs`, `names.rs`: equivalent spellings of names and prefixes
 //! - `placement.rs`, `decision/`: the interface to policies, their settings and their decisions
+//! - `audit.rs`: the settings in the audit trail of policies
 //! - `snapshot.rs`, `digest.rs`: the snapshot format and divergence detection
 //! - `version.rs`, `codec.rs`, `extension.rs`: cluster versions, their encodings and added fields
 //! - `subscription/`: subscription types, commands, indexes and path matching
@@ -26,6 +27,7 @@ pub mod access;
 pub mod addresses;
 mod apply;
 mod archive;
+mod audit;
 mod auto_rebalance;
 mod canonical;
 mod closing;
@@ -78,6 +80,8 @@ pub use apply::MAX_COMPONENTS;
 pub use apply::{MAX_COMPONENT, MAX_CONTENT_TYPE, MAX_FOLLOWED, MAX_NAME, MAX_PATHS, MAX_POLICIES};
 #[doc(hidden)]
 pub use archive::ArchiveFloor;
+#[doc(hidden)]
+pub use audit::AuditedSettings;
 #[doc(hidden)]
 pub use auto_rebalance::AutoRebalance;
 #[doc(hidden)]

@@ -6,6 +6,7 @@
 use crate::access::{Token, TokenId, UrlKey};
 use crate::addresses::Addresses;
 use crate::archive::ArchiveFloor;
+use crate::audit::AuditedSettings;
 use crate::auto_rebalance::AutoRebalance;
 use crate::closing::{Closing, is_unattended};
 use crate::command::Piece;
@@ -73,6 +74,8 @@ pub struct State {
     pub(crate) lease_bounds: Table<Session, LeaseBound>,
     pub(crate) policies: Table<Digest, Policy>,
     pub(crate) audit: Table<u64, Audit>,
+    /// By the number of the entry in `audit`.
+    pub(crate) audited_settings: Table<u64, AuditedSettings>,
     pub(crate) unlinked: Layer<ObjectKey, ()>,
     /// Unreferenced bytes in objects that still contain live data.
     pub(crate) dead: Layer<ObjectKey, u64>,
@@ -208,6 +211,7 @@ impl State {
             lease_bounds: Table::new(),
             policies: Table::new(),
             audit: Table::new(),
+            audited_settings: Table::new(),
             unlinked: Layer::new(),
             dead: Layer::new(),
             unchecked: Layer::new(),
@@ -265,6 +269,7 @@ impl State {
         sums.add(self.lease_bounds.sums());
         sums.add(self.policies.sums());
         sums.add(self.audit.sums());
+        sums.add(self.audited_settings.sums());
         sums.add(self.unlinked.sums());
         sums.add(self.dead.sums());
         sums.add(self.unchecked.sums());

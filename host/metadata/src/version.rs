@@ -21,7 +21,7 @@ pub const V18: u32 = 18;
 pub const V19: u32 = 19;
 /// Adds close timers and close reasons. Records which objects are referenced, and not only how many.
 pub const V20: u32 = 20;
-/// Lets a subscription be changed.
+/// Lets a subscription be changed, and records a policy's settings in the audit trail.
 pub const V21: u32 = 21;
 /// The newest version that this build supports.
 pub const LATEST: u32 = V21;

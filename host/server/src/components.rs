@@ -115,7 +115,6 @@ impl Components {
             subscriptions: self.subscriptions.clone(),
             certificates: self.certificates.clone(),
             diagnosis,
-            settings_history: Arc::default(),
         }
     }
 

@@ -77,12 +77,12 @@ pub async fn list(LocalNode(state): LocalNode) -> Json<PolicyList> {
         shadow: active.shadow.map(|digest| digest.to_string()),
         without_effect: without_effect(&state, &view),
         policies: policies.collect(),
-        audit: audit_log(&state, &view),
+        audit: audit_log(&view),
     })
 }
 
-fn audit_log(state: &AdminState, view: &View) -> Vec<AuditEntry> {
-    let entries = state.settings_history.annotate(view).into_iter().map(|(entry, settings)| {
+fn audit_log(view: &View) -> Vec<AuditEntry> {
+    let entries = view.audit_with_settings().map(|(entry, settings)| {
         let (change, faults) = match entry.change {
             PolicyChange::Put => (AuditAction::Pushed, None),
             PolicyChange::Refused => (AuditAction::Rejected, None),
@@ -104,8 +104,8 @@ fn audit_log(state: &AdminState, view: &View) -> Vec<AuditEntry> {
             digest: entry.policy.to_string(),
             name: entry.name.to_string(),
             why: (!entry.why.is_empty()).then(|| entry.why.to_string()),
-            on_failure: settings.as_ref().and_then(|it| it.on_failure).map(policy_settings::failure_mode),
-            config_digest: settings.map(|it| it.config_digest),
+            on_failure: settings.and_then(|it| it.on_failure).map(policy_settings::failure_mode),
+            config_digest: settings.map(|it| it.config.map(|digest| digest.to_string()).unwrap_or_default()),
         }
     });
     entries.collect()

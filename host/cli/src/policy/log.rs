@@ -21,7 +21,7 @@ pub async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     let rows: Vec<_> = audit.iter().map(row).collect();
     print_table(&["TIME", "INDEX", "NODE", "DIGEST", "POLICY", "CONFIG", "WHAT"], &rows);
     if audit.iter().any(|entry| config(entry) == UNKNOWN) {
-        note!("this node has no record of some configurations; one that was running at the time may have");
+        note!("there is no record of some configurations: the log has them from cluster version 21 on");
     }
     super::failures::append(client).await;
     Ok(())

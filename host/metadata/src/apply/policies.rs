@@ -2,11 +2,13 @@
 //! `RemovePolicy`, `ResetPlacement` and probation.
 
 use super::{Apply, CommandResult, Done};
+use crate::audit::AuditedSettings;
 use crate::command::{Answer, Outcome, Rejection};
 use crate::decision::{Config, Deployment, MAX_CONFIG, OnFailure, Probation, Settings};
 use crate::digest::sha256;
 use crate::model::*;
 use crate::records::*;
+use crate::version::V21;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -158,9 +160,11 @@ impl Apply<'_> {
         if faults > 0 {
             self.check_may_roll_back(policy)?;
         }
+
+        // First, so that the entry has the settings that are rolled back.
+        self.note(PolicyChange::RolledBack(faults), policy, self.policy_name(policy), cut(why));
         self.state.set_rollback_stack(&stack);
         self.state.set_active(self.index, last, settings);
-        self.note(PolicyChange::RolledBack(faults), policy, self.policy_name(policy), cut(why));
         Ok(Done::Applied(Answer::Policy(last)))
     }
 
@@ -268,8 +272,25 @@ impl Apply<'_> {
         let next = trail.get_max().map_or(0, |(number, _)| number + 1);
         let oldest = trail.get_min().map(|(number, _)| *number).filter(|_| trail.len() >= MAX_AUDIT);
         self.state.audit.insert(next, audit);
+        if self.state.version >= V21
+            && let Some(settings) = self.settings_to_audit(change)
+        {
+            self.state.audited_settings.insert(next, settings);
+        }
+
         if let Some(oldest) = oldest {
             self.state.audit.remove(&oldest);
+            self.state.audited_settings.remove(&oldest);
+        }
+    }
+
+    fn settings_to_audit(&self, change: PolicyChange) -> Option<AuditedSettings> {
+        match change {
+            PolicyChange::Activated | PolicyChange::RolledBack(_) | PolicyChange::Reset => {
+                Some(AuditedSettings::of_activation(self.state.policy_settings()))
+            }
+            PolicyChange::ShadowBegun => Some(AuditedSettings::of_shadow(self.state.shadow_config())),
+            _ => None,
         }
     }
 }

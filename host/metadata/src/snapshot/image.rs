@@ -6,6 +6,7 @@ use super::{DecodeError, LoadError, decode_error};
 use crate::access::{Token, TokenId, UrlKey};
 use crate::addresses::Addresses;
 use crate::archive::ArchiveFloor;
+use crate::audit::AuditedSettings;
 use crate::auto_rebalance::AutoRebalance;
 use crate::codec::Encoding;
 use crate::contents::Dropping;
@@ -78,6 +79,7 @@ pub(crate) fn encode(state: &State, out: Vec<u8>) -> Vec<u8> {
             erasure: state.erasure,
             archive_snapshot_ms: state.archive_snapshot_ms,
             original_settings: state.original_settings.map().clone().into_iter().collect(),
+            audited_settings: state.audited_settings.map().clone().into_iter().collect(),
         },
     };
 
@@ -136,6 +138,7 @@ fn restore<const FORMAT: u32>(mut state: State, image: OwnedImage<FORMAT>) -> Re
 
     state.policies = image.policies.into_iter().map(|policy| (policy.digest, policy)).collect();
     state.audit = image.audit.into_iter().collect();
+    state.audited_settings = image.added.audited_settings.into_iter().collect();
     state.unlinked = image.unlinked.into_iter().map(|object| (object, ())).collect();
     state.loads = image.loads.into_iter().collect();
 
@@ -262,5 +265,6 @@ extension! {
         33 => archive_snapshot_ms: Option<u64>,
         34 => overridden_labels: Vec<(NodeId, OverriddenLabels)>,
         35 => original_settings: Vec<(SubscriptionId, OriginalSettings)>,
+        36 => audited_settings: Vec<(u64, AuditedSettings)>,
     }
 }

@@ -35,6 +35,7 @@ pub(crate) fn check(state: &State) {
     sums.add(state.lease_bounds.recomputed());
     sums.add(state.policies.recomputed());
     sums.add(state.audit.recomputed());
+    sums.add(state.audited_settings.recomputed());
     sums.add(state.unlinked.recount().sums);
     sums.add(state.dead.recount().sums);
     sums.add(state.unchecked.recount().sums);

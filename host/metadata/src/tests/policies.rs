@@ -66,6 +66,42 @@ fn a_policy_is_put_activated_and_rolled_back() {
     assert_eq!(trail, [&puts[..], &[PolicyChange::Activated; 4]].concat());
 }
 
+/// Activates one policy with each of these configurations.
+fn configured_in_turn(version: u32, configs: impl IntoIterator<Item = String>) -> Cluster {
+    let mut cluster = Cluster { is_unchecked: true, ..Cluster::at_version(version) };
+    let one = session(1, 100);
+    applied(cluster.propose(one, put("p", b"a")));
+    for config in configs {
+        let settings = decision::Settings { config: Config::new(&config), ..decision::Settings::default() };
+        applied(
+            cluster.propose(one, Command::ActivateConfigured { policy: sha256(b"a"), settings, after: None }),
+        );
+    }
+
+    invariants::check(&cluster.state);
+    cluster
+}
+
+#[test]
+fn the_audit_trail_stores_settings_from_version_21() {
+    let configs = |cluster: &Cluster| {
+        Vec::from_iter(cluster.state.audit_with_settings().map(|(_, settings)| settings?.config))
+    };
+
+    let earlier = configured_in_turn(version::V20, ["1", "2"].map(String::from));
+    assert!(earlier.state.audited_settings.map().is_empty());
+    assert_eq!(configs(&earlier), [None, None, Some(sha256(b"2"))]);
+
+    let later = configured_in_turn(version::V21, ["1", "2"].map(String::from));
+    assert_eq!(configs(&later), [None, Some(sha256(b"1")), Some(sha256(b"2"))]);
+}
+
+#[test]
+fn settings_leave_the_audit_trail_with_their_entries() {
+    let cluster = configured_in_turn(version::V21, (0..300).map(|number| number.to_string()));
+    assert!(cluster.state.audited_settings.map().keys().eq(cluster.state.audit.map().keys()));
+}
+
 #[test]
 fn a_policy_in_use_is_not_removed() {
     let mut cluster = Cluster::of(1);

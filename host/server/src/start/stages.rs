@@ -159,12 +159,6 @@ pub(crate) async fn run_stages(
     let service = LocalService::new(&parts, Some(admin_state.diagnosis.clone()));
     headwater_node_peer::register(&member.transport, Arc::new(service), member.watermarks);
     tasks.spawn(critical("diagnosis", admin_state.diagnosis.clone().monitor()));
-    let settings_history = admin_state.settings_history.clone();
-    let data = parts.settings.node.data.clone();
-    tasks.spawn(critical(
-        "settings-history",
-        settings_history.run(parts.env.clone(), parts.metadata.clone(), data),
-    ));
     admin_state.attach_to(&listeners.admin);
 
     Ok(Node {

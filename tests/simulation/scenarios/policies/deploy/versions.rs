@@ -61,12 +61,30 @@ fn the_log_tells_configurations_apart() {
         cluster.restart(2).await?;
         assert_eq!(log(cluster, 2).await?, expected);
 
-        // A new node knows only what the metadata still holds.
         cluster.start_ready(3).await;
-        let partial = log(cluster, 3).await?;
+        assert_eq!(log(cluster, 3).await?, expected);
+        cluster.rebuild().await?;
+        assert_eq!(log(cluster, 1).await?, expected);
+        Ok(())
+    });
+}
+
+#[test]
+fn the_log_says_that_it_lacks_configurations_from_before_version_21() {
+    scenario(async |cluster| {
+        cluster.fail_point(1, "raft.bootstrap.v15", "error");
+        start(cluster, 1).await?;
+        deploy(cluster, 1, "--on-failure fallback").await?;
+        deploy(cluster, 2, "--on-failure fallback").await?;
+        assert_eq!(log(cluster, 1).await?, ["unknown activated".to_owned(), row(2, "activated")]);
+
+        cluster.command(1, &["upgrade", "finalize"]).await?;
+        deploy(cluster, 3, "--on-failure fallback").await?;
+        policy(cluster, "rollback").await?;
+        let partial = log(cluster, 1).await?;
         assert_eq!(partial[0], "unknown activated");
-        assert_eq!(partial[6..], expected[6..]);
-        expect_on(cluster, 3, "policy log", 0, &["no record of some configurations"]).await?;
+        assert_eq!(partial[2..], [row(3, "activated"), row(3, "rolled back")]);
+        expect_on(cluster, 1, "policy log", 0, &["no record of some configurations"]).await?;
         Ok(())
     });
 }
