@@ -13,6 +13,7 @@ static POLICIES: &[(&str, &[u8])] = embed![
     "least-loaded",
     "least-ratio",
     "locality",
+    "pack",
     "rendezvous",
     "reserved",
     "rules",

@@ -86,7 +86,9 @@ fn components_match_their_native_builds() {
         let report = check(&component, 10).expect("accepted");
         assert_eq!(report.description.name, name);
         let (version, interfaces) = match name.as_str() {
-            "locality" | "probe" | "rules" => ("0.3.0", "about configuration diagnostics placement routing"),
+            "locality" | "pack" | "probe" | "rules" => {
+                ("0.3.0", "about configuration diagnostics placement routing")
+            }
             _ => ("0.2.0", "about placement routing"),
         };
         let ours = interfaces.split(' ').map(|it| format!("headwater:policy/{it}@{version}"));

@@ -245,6 +245,7 @@ pub fn decides_as_native(name: &str, component: &[u8]) {
             place_alike::<probe::Probe>(component, "refuse /billing/eu\nalternate /billing\nabstain //")
         }
         "locality" => place_alike::<locality::Locality>(component, "max-imbalance = 20"),
+        "pack" => place_alike::<pack::Pack>(component, "max-appends = 100\nmax-streams = 20"),
         "rules" => place_alike::<rules::Rules>(component, RULES),
         "tenant-shuffle" => decide_alike::<TenantShuffle>(component),
         "zone-affinity" => decide_alike::<ZoneAffinity>(component),

@@ -8,6 +8,7 @@ mod drains;
 mod groups;
 mod locality;
 mod moves;
+mod pack;
 mod placement;
 mod restarts;
 mod rolling;
@@ -28,7 +29,7 @@ const GPU_RULE: &str = "[[place]]\nprefix = '/gpu/'\nrequire = { kind = 'gpu' }"
 async fn activate(cluster: &Cluster, name: &str, config: &str) -> Result<()> {
     let component = prebuilt(name)?;
     let policy = headwater_policy::digest_of(&component);
-    let needs = Needs { labels: name == "rules", load: name == "least-loaded" };
+    let needs = Needs { labels: name == "rules", load: matches!(name, "least-loaded" | "pack") };
     let can_refuse = matches!(name, "rules" | "probe");
     let settings = Settings { config: Config::new(config), can_refuse, ..Settings::default() };
     for command in [

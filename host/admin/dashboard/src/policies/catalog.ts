@@ -7,6 +7,7 @@ export const NATIVE = "0".repeat(64)
 const SHIPPED = new Map([
   ["rules", "Places tenants and prefixes on labelled nodes, from a TOML file."],
   ["locality", "Keeps streams near their writers while the load stays balanced."],
+  ["pack", "Fills one node before the next, which lowers the bill on a bucket."],
   ["least-ratio", "The default: the node with the fewest streams per slot."],
   ["tenant-shuffle", "Keeps each tenant on two nodes, to isolate tenants."],
   ["least-loaded", "Spreads busy streams by the load that nodes report."],
@@ -40,7 +41,7 @@ export function catalog(list: PolicyList, shipped: ShippedPolicy[]): Entry[] {
         description: SHIPPED.get(name) ?? "Shipped with Headwater.",
         stored,
         isAvailable: stored !== undefined,
-        isConfigurable: name === "rules" || name === "locality" || !SHIPPED.has(name),
+        isConfigurable: ["rules", "locality", "pack"].includes(name) || !SHIPPED.has(name),
         isShipped: true,
       }
     })
