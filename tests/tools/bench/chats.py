@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 from contextlib import ExitStack
 from pathlib import Path
 from time import monotonic
+from uuid import uuid4
 
 import load
 from bucket import Bucket
@@ -132,11 +133,11 @@ async def puts(settings: Settings) -> AsyncIterator[Row]:
         yield {"puts_per_second": sum(row.values())} | row
 
 
-async def streaming_chats(url: str, seconds: int) -> None:
-    """Starts 25 chats a second. Each appends for two seconds, with one request in flight."""
+async def streaming_chats(urls: list[str], rate: int, seconds: int) -> None:
+    """Starts `rate` chats a second. Each appends for two seconds, with one request in flight."""
 
     async def chat(number: int) -> None:
-        stream = f"{url}/chats/{seconds}-{number}"
+        stream = f"{urls[number % len(urls)]}/chats/{uuid4()}"
         await http.put(stream)
         end = monotonic() + 2
         while monotonic() < end:
@@ -144,7 +145,7 @@ async def streaming_chats(url: str, seconds: int) -> None:
         await http.post(stream, headers={"stream-closed": "true"})
 
     async with load.session() as http:
-        await load.paced(25, seconds, chat)
+        await load.paced(rate, seconds, chat)
 
 
 async def one_node_on_bucket(settings: Settings) -> AsyncIterator[Row]:
@@ -158,7 +159,7 @@ async def one_node_on_bucket(settings: Settings) -> AsyncIterator[Row]:
                 await bucket.start()
                 nodes = await bucket.cluster(binary, 1)
                 lone = await responses(nodes, 3, tokens=2)
-                chats = asyncio.create_task(streaming_chats(nodes[0].url, seconds + 2))
+                chats = asyncio.create_task(streaming_chats([nodes[0].url], 25, seconds + 2))
                 await asyncio.sleep(2)
                 await bucket.requests()
                 await asyncio.sleep(seconds)

@@ -11,9 +11,11 @@ from settings import HERE, MIB, Row, Settings
 Kind = Literal["put", "closed", "abandoned"]
 
 
-async def write(nodes: list[Server], kind: Kind, streams: int, rate: int = 0) -> Row:
+async def write(
+    nodes: list[Server], kind: Kind, streams: int, rate: int = 0, connections: int = 64
+) -> Row:
     urls = [node.url for node in nodes]
-    return await load.measure("node", HERE / "chats.mjs", kind, streams, rate, 64, *urls)
+    return await load.measure("node", HERE / "chats.mjs", kind, streams, rate, connections, *urls)
 
 
 async def with_peak(nodes: list[Server], work: Awaitable[Row]) -> Row:

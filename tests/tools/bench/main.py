@@ -13,6 +13,7 @@ import ageing
 import backends
 import baseline
 import batched
+import bill
 import chats
 import detector
 import disk
@@ -101,6 +102,7 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[LabelledRow]]] = {
     "chat-peers": chats.peer_requests,
     "chat-puts": chats.puts,
     "chat-bucket": chats.one_node_on_bucket,
+    "cluster-bill": bill.three_nodes,
     "abandoned": partial(abandoned.replies, False),
     "abandoned-released": partial(abandoned.replies, True),
     "replies": replies.times,
