@@ -120,6 +120,7 @@ podSecurityContext:
   fsGroup: 65532
 # For all pods, including those of `helm test` and the restore Job.
 podAnnotations: {}
+# The same. The pods keep the chart's app.kubernetes.io/name and app.kubernetes.io/instance, which select them.
 podLabels: {}
 nodeSelector: {}
 tolerations: []

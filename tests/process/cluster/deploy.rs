@@ -371,6 +371,32 @@ fn the_helm_chart_renders_for_parent_charts_and_argo_cd() {
 }
 
 #[test]
+fn the_helm_chart_merges_labels_that_it_also_sets() {
+    run(async {
+        let directory = tempfile::tempdir()?;
+        let values = [
+            r"podLabels.app\.kubernetes\.io/name=chat,podLabels.app\.kubernetes\.io/version=v7",
+            r"serviceMonitor.enabled=true,serviceMonitor.labels.app\.kubernetes\.io/version=v7",
+        ];
+        let render = async |template| {
+            helm(directory.path(), &["template", "prod", "--show-only", template], &values).await
+        };
+
+        // Strict parsers reject a repeated key. The StatefulSet has this one for itself and for its pods.
+        let monitor = render("templates/servicemonitor.yaml").await?;
+        let set = render("templates/statefulset.yaml").await?;
+        ensure!(monitor.matches("app.kubernetes.io/version:").count() == 1, "{monitor}");
+        ensure!(set.matches("app.kubernetes.io/version:").count() == 2, "{set}");
+
+        let objects = parse_yaml(&set).await?;
+        let labels = &objects[0]["spec"]["template"]["metadata"]["labels"];
+        ensure!(labels["app.kubernetes.io/name"] == "headwater", "{labels}");
+        ensure!(labels["app.kubernetes.io/version"] == "v7", "{labels}");
+        Ok(())
+    });
+}
+
+#[test]
 fn the_helm_chart_mounts_the_password_and_ca_of_a_wal_store() {
     run(async {
         let directory = tempfile::tempdir()?;

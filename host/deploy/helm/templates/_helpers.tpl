@@ -23,6 +23,13 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 
+{{/* The labels of a node's pod. podLabels can replace any but the selector's. */}}
+{{- define "headwater.nodeLabels" -}}
+{{- $selector := include "headwater.selector" . | fromYaml }}
+{{- $labels := include "headwater.labels" . | fromYaml }}
+{{- merge $selector (.Values.podLabels | default dict) $labels | toYaml }}
+{{- end }}
+
 {{/*
 Who sets the node label `zone`: "user", "chart" or "nobody". The chart's flag must not be added to a user's own zone,
 because a node rejects a repeated label, nor to labels in a variable or a file, because a flag replaces them all.

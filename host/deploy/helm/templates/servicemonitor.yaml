@@ -6,10 +6,8 @@ metadata:
   name: {{ $name }}
   namespace: {{ quote .Release.Namespace }}
   labels:
-    {{- include "headwater.labels" . | nindent 4 }}
-    {{- with .Values.serviceMonitor.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- $labels := include "headwater.labels" . | fromYaml }}
+    {{- merge (dict) (.Values.serviceMonitor.labels | default dict) $labels | toYaml | nindent 4 }}
 spec:
   selector:
     matchLabels:
