@@ -159,6 +159,7 @@ def upgrade(namespace: Namespace) -> None:
         images = {pod["spec"]["containers"][0]["image"] for pod in namespace.get("pods", "-l", NODES)["items"]}
         expect(images == {trial.image}, f"the pods run {images}")
         expect(namespace.record_volumes() == volumes, "the volumes were replaced")
+        namespace.shell("kubectl exec headwater-1 -- headwater upgrade finalize")
         namespace.shell("helm test headwater")
 
 
