@@ -38,6 +38,29 @@ pub enum ContainerFault {
     CrashLoop(Duration),
 }
 
+impl ContainerFault {
+    /// How much longer nobody serves if this container starts during an outage, before a healthy one does. See "Signs
+    /// of life" in docs/design/auto-restore.md.
+    pub fn added_outage(self) -> Duration {
+        // One round to read the start's last answer, and three silent ones.
+        const SUSPICION: Duration = Duration::from_secs(16);
+        // A start that hangs keeps answering for this long.
+        const STAGE_TIMEOUT: Duration = Duration::from_secs(15);
+
+        match self {
+            ContainerFault::CrashAfter(_) => SUSPICION,
+            ContainerFault::CrashLoop(lifetime) => lifetime + SUSPICION,
+            ContainerFault::HangAfter(_) => STAGE_TIMEOUT + SUSPICION,
+            // These fail before they replace anybody.
+            ContainerFault::RefusedStore
+            | ContainerFault::RefusedWalStore
+            | ContainerFault::HangingStores
+            | ContainerFault::HangingWalStore
+            | ContainerFault::FullDisk(_) => Duration::ZERO,
+        }
+    }
+}
+
 pub struct Supervisor {
     pub host: u64,
     pub restart_delay: Duration,

@@ -106,6 +106,36 @@ fn a_start_that_hangs_until_it_is_replaced_is_held_too() {
 }
 
 #[test]
+fn each_standby_that_hangs_adds_only_its_own_wait() {
+    const STEP: &str = "start.prepared";
+    // The standbys return in an order that depends on their rounds, so each is the healthy one once.
+    for healthy in 0..3 {
+        with_single(async |cluster, first| {
+            let standbys = [first, cluster.deploy(2).await?, cluster.deploy(3).await?];
+            let serving = cluster.deploy(4).await?;
+            for (index, standby) in standbys.iter().enumerate() {
+                standby.wait_for_standby(cluster).await?;
+                if index != healthy {
+                    standby.fail_point(STEP, "pause");
+                }
+            }
+
+            serving.kill(cluster);
+            let start = Instant::now();
+            // One dead successor takes less than 40 s.
+            let limit = Duration::from_secs(40) + 2 * ContainerFault::HangAfter(STEP).added_outage();
+            while !standbys[healthy].responds(cluster, "/ready").await {
+                ensure!(start.elapsed() < limit, "no container has served for {limit:?}");
+                sleep_ms(500).await;
+            }
+            println!("served after {:?}", start.elapsed());
+            ensure!(cluster.read(standbys[healthy].host, "/a").await == "1");
+            Ok(())
+        });
+    }
+}
+
+#[test]
 fn a_held_start_goes_ahead_after_its_delay() {
     with_single(async |cluster, first| {
         let mut held = fail_starts(cluster, &first, ContainerFault::CrashAfter("start.registered")).await?;
