@@ -3,8 +3,10 @@
 use crate::log::prepare_deletion;
 use crate::quota::{Enforcement, QuotaExceeded};
 use crate::{
-    Append, Appended, Create, CreateOptions, Created, Lease, Log, Parts, Settings, StreamError, Streams,
+    Append, AppendRequest, Appended, Create, CreateOptions, Created, Lease, Log, Parts, Settings,
+    StreamError, Streams, WriteError,
 };
+use futures_util::FutureExt;
 use headwater_env::{BoxFuture, Env};
 use headwater_metadata::{Session, StreamId};
 use headwater_store::cache::BlockCache;
@@ -135,7 +137,7 @@ impl Streams {
         &self,
         create: Create,
     ) -> BoxFuture<'_, Result<Result<Created, QuotaExceeded>, StreamError>> {
-        self.create_with(create, CreateOptions::default())
+        Box::pin(self.create_with(create, CreateOptions::default()).map(nest))
     }
 
     /// Appends a record and waits until it is durable.
@@ -149,7 +151,17 @@ impl Streams {
         stream: StreamId,
         append: Append,
     ) -> impl Future<Output = Result<Result<Appended, QuotaExceeded>, StreamError>> {
-        self.append_with(stream, append, Enforcement::Enforced, None, &|| {})
+        let request = AppendRequest { append, enforcement: Enforcement::Enforced, close_reason: None };
+        self.append_with(stream, request, &|| {}).map(nest)
+    }
+}
+
+/// Converts to the released shape, in which an exceeded quota is the error of an inner result.
+fn nest<T>(result: Result<T, WriteError>) -> Result<Result<T, QuotaExceeded>, StreamError> {
+    match result {
+        Ok(value) => Ok(Ok(value)),
+        Err(WriteError::Quota(exceeded)) => Ok(Err(exceeded)),
+        Err(WriteError::Stream(error)) => Err(error),
     }
 }
 

@@ -62,13 +62,17 @@ pub use read::history::{HistoryError, Selection};
 pub use settings::Settings;
 #[doc(hidden)]
 pub use traffic::{CountedReader, Flow, FlowKey, TRAFFIC_WINDOW};
+#[doc(hidden)]
+pub use write::append::AppendRequest;
+#[doc(hidden)]
+pub use write::error::WriteError;
 pub use write::uncommitted::DurableEnd;
 pub use write::{checkpoint, tail};
 
 use headwater_env::task::spawn_critical;
 use headwater_env::{BoxFuture, Env, add};
 use headwater_metadata::decision::Cause;
-use headwater_metadata::{CloseReason, Digest, Interest, NodeId, Position, Session, StreamId};
+use headwater_metadata::{Digest, Interest, NodeId, Position, Session, StreamId};
 use headwater_store::Wal;
 use headwater_store::cache::BlockCache;
 use headwater_store::internal::{Budget, Stores};
@@ -80,14 +84,12 @@ use losses::Losses;
 use maintenance::orphans::OrphanCandidates;
 use open::Ended;
 use parking_lot::Mutex;
-use quota::{Enforcement, QuotaExceeded};
 use read::freshness::NextBarrier;
 use registry::Registry;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::watch;
-use write::append::AppendRequest;
 use write::schedule::CommitSignal;
 
 /// How long a commit waits for cluster time before using the local clock.
@@ -232,7 +234,7 @@ impl Streams {
         &self,
         create: Create,
         options: CreateOptions,
-    ) -> BoxFuture<'_, Result<Result<Created, QuotaExceeded>, StreamError>> {
+    ) -> BoxFuture<'_, Result<Created, WriteError>> {
         Box::pin(self.inner.create(create, options))
     }
 
@@ -243,12 +245,10 @@ impl Streams {
     pub fn append_with<'a>(
         &'a self,
         stream: StreamId,
-        append: Append,
-        enforcement: Enforcement,
-        close_reason: Option<CloseReason>,
+        request: AppendRequest,
         placed: &'a (dyn Fn() + Sync),
-    ) -> impl Future<Output = Result<Result<Appended, QuotaExceeded>, StreamError>> {
-        self.inner.append(stream, AppendRequest { append, enforcement, close_reason }, placed)
+    ) -> impl Future<Output = Result<Appended, WriteError>> {
+        self.inner.append(stream, request, placed)
     }
 
     /// Returns the stream's current state without renewing its TTL.

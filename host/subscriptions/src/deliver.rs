@@ -12,7 +12,7 @@ use headwater_env::{count, fail_point};
 use headwater_metadata::*;
 use headwater_node_protocol::media::is_json;
 use headwater_node_stream::quota::Enforcement;
-use headwater_node_stream::{Append, StreamError, Streams, log};
+use headwater_node_stream::{Append, AppendRequest, StreamError, Streams, WriteError, log};
 use headwater_node_transport::PeerError;
 use http::{HeaderMap, HeaderValue, Request, StatusCode, header};
 use http_body_util::{BodyExt, Full};
@@ -234,23 +234,23 @@ impl Inner {
             seq: None,
             expected: None,
         };
+        let request = AppendRequest { append, enforcement: Enforcement::Exempt, close_reason: None };
         let written = match placed {
-            Ok(_) => streams.append_with(stream.id, append, Enforcement::Exempt, None, &|| {}).await,
-            Err(error) => Err(error),
+            Ok(_) => streams.append_with(stream.id, request, &|| {}).await,
+            Err(error) => Err(error.into()),
         };
 
         match written {
-            Ok(appended) => {
-                appended.map(drop).map_err(|exceeded| EventError::Permanent(exceeded.to_string()))
-            }
-            Err(StreamError::Moved(node)) => {
+            Ok(_) => Ok(()),
+            Err(WriteError::Stream(StreamError::Moved(node))) => {
                 let body = if json { event.to_owned() } else { format!("{event}\n") };
                 self.append_remote(node, stream, body).await
             }
             Err(
-                error @ (StreamError::Closed { .. }
-                | StreamError::Damaged { .. }
-                | StreamError::OutcomeUnknown(_)),
+                error @ (WriteError::Quota(_)
+                | WriteError::Stream(
+                    StreamError::Closed { .. } | StreamError::Damaged { .. } | StreamError::OutcomeUnknown(_),
+                )),
             ) => Err(EventError::Permanent(error.to_string())),
             Err(error) => Err(EventError::Retryable(error.to_string())),
         }

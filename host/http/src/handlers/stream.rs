@@ -23,10 +23,10 @@ use headwater_node_protocol::json::EmptyArray;
 use headwater_node_protocol::media::is_json;
 use headwater_node_protocol::offset::{Lineage, Offset, Token};
 use headwater_node_protocol::query::{self, Live, Query};
-use headwater_node_stream::quota::{Enforcement, QuotaExceeded};
+use headwater_node_stream::quota::Enforcement;
 use headwater_node_stream::{
-    Append, Appended, Create, CreateOptions, Created, ForkFrom, Info, NOWHERE, Read, ReadFrom, StreamError,
-    Streams,
+    Append, AppendRequest, Appended, Create, CreateOptions, Created, ForkFrom, Info, NOWHERE, Read, ReadFrom,
+    StreamError, Streams, WriteError,
 };
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header, request};
 use std::sync::Arc;
@@ -112,6 +112,7 @@ impl Handler<'_> {
             Some(_) => Enforcement::Exempt,
             None => Enforcement::Enforced,
         };
+        let request = AppendRequest { append, enforcement, close_reason: reason };
 
         let turn = exchange.turn.as_deref();
         let placed = || {
@@ -119,12 +120,11 @@ impl Handler<'_> {
                 turn.placed(self.streams.session());
             }
         };
-        let appended = self.streams.append_with(target.id, append, enforcement, reason, &placed);
-        let appended = self.step(target, exchange.deadline(), appended).await;
-        let appended =
-            appended.map_err(|_| Problem::outcome_unknown("append timed out; it may still be stored"))?;
+        let appending = self.streams.append_with(target.id, request, &placed);
+        let Ok(appended) = self.step(target, exchange.deadline(), appending).await else {
+            return Err(Problem::outcome_unknown("append timed out; it may still be stored").into());
+        };
 
-        let appended = WriteError::flatten(appended);
         if let Some(required) = required
             && let Some(tail) = tail_to_match(&appended)
             && tail != required
@@ -181,13 +181,12 @@ impl Handler<'_> {
         let options = CreateOptions { closing, must_exist: requested.contains_key(header::IF_MATCH) };
         let created =
             self.shared.with_quorum(exchange.deadline(), self.streams.create_with(create, options)).await?;
-        if options.must_exist && matches!(created, Err(StreamError::NotFound)) {
+        if options.must_exist && matches!(created, Err(WriteError::Stream(StreamError::NotFound))) {
             return Err(Problem::nothing_to_match().into());
         }
 
         // Offsets in the error of a fork refer to its source.
-        let created =
-            WriteError::flatten(created).map_err(|e| self.write_failed(e, source.as_ref().or(known)))?;
+        let created = created.map_err(|e| self.write_failed(e, source.as_ref().or(known)))?;
         if let Created::New(info) = &created {
             self.shared.warn_if_nothing_is_kept(&info.name, retention);
         }
@@ -497,18 +496,6 @@ impl Handler<'_> {
         let there = self.step(target, self.deadline, self.streams.look(target.id)).await?;
         there.map_err(|error| self.failed(error, Some(target)))?;
         Err(if self.is_stale(target) { Failure::Moved(self.shared.node) } else { bad.into() })
-    }
-}
-
-/// Why an append or a create failed.
-enum WriteError {
-    Stream(StreamError),
-    Quota(QuotaExceeded),
-}
-
-impl WriteError {
-    fn flatten<T>(result: Result<Result<T, QuotaExceeded>, StreamError>) -> Result<T, WriteError> {
-        result.map_err(WriteError::Stream)?.map_err(WriteError::Quota)
     }
 }
 

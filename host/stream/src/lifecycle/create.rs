@@ -8,6 +8,7 @@ use crate::lifecycle::expiry;
 use crate::lifecycle::fork::inherited;
 use crate::quota::QuotaExceeded;
 use crate::write::append::APPEND_LIMIT;
+use crate::write::error::WriteError;
 use crate::{Inner, seconds};
 use headwater_env::{count, fail_point};
 use headwater_metadata::version::V20;
@@ -34,9 +35,9 @@ impl Inner {
         self: &Arc<Self>,
         create: Create,
         CreateOptions { closing, must_exist }: CreateOptions,
-    ) -> Result<Result<Created, QuotaExceeded>, StreamError> {
+    ) -> Result<Created, WriteError> {
         if create.body.len() as u64 > APPEND_LIMIT {
-            return Err(StreamError::TooLarge { limit: APPEND_LIMIT });
+            return Err(StreamError::TooLarge { limit: APPEND_LIMIT }.into());
         }
 
         let deadline = self.deadline();
@@ -49,11 +50,9 @@ impl Inner {
             let existing = self.log.view().stream_by_name(&create.name).map(|stream| stream.id);
             let id = match existing {
                 Some(id) => id,
-                None if must_exist => return Err(StreamError::NotFound),
+                None if must_exist => return Err(StreamError::NotFound.into()),
                 None => {
-                    if let Err(exceeded) = self.precheck_create(&create.name, deadline).await {
-                        return Ok(Err(exceeded));
-                    }
+                    self.precheck_create(&create.name, deadline).await?;
                     let registered = match &create.fork {
                         Some(from) => self.register_fork(&create, closing, from, deadline).await?,
                         None => self.register(&create, closing, None, deadline).await?,
@@ -64,13 +63,13 @@ impl Inner {
                             if !create.body.is_empty() {
                                 self.ledger.accounts(&create.name).count_create(create.body.len() as u64);
                             }
-                            return Ok(Ok(Created::New(info)));
+                            return Ok(Created::New(info));
                         }
-                        Registered::OverQuota(exceeded) => return Ok(Err(exceeded)),
+                        Registered::OverQuota(exceeded) => return Err(exceeded.into()),
                         Registered::Taken(id) => id,
                         Registered::Rejected(why) => {
                             tracing::warn!(name = ?create.name, %why, "stream creation was rejected");
-                            return Err(StreamError::unavailable("the stream could not be created"));
+                            return Err(StreamError::unavailable("the stream could not be created").into());
                         }
                     }
                 }
@@ -84,11 +83,11 @@ impl Inner {
                         match self.delete_expired(id).await {
                             // `NotFound` means that a concurrent delete won.
                             Ok(()) | Err(StreamError::NotFound) => {}
-                            Err(error) => return Err(error),
+                            Err(error) => return Err(error.into()),
                         }
                     }
                 }
-                other => return other.map(|info| Ok(Created::Existing(info))),
+                other => return Ok(Created::Existing(other?)),
             }
         }
     }

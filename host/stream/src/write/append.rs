@@ -5,8 +5,9 @@
 
 use crate::api::{Append, Appended, StreamError};
 use crate::open::{Ended, OpenStream, Phase, Published, Submitted};
-use crate::quota::{Enforcement, QuotaExceeded};
+use crate::quota::Enforcement;
 use crate::usage::InUse;
+use crate::write::error::WriteError;
 use crate::write::tail::may_be_early;
 use crate::{Inner, Now};
 use headwater_env::{add, boxed, count, fail_point};
@@ -28,8 +29,10 @@ pub(crate) const APPEND_LIMIT: u64 = 2 * MAX_BODY as u64;
 const RECORD_OVERHEAD: usize = 256;
 
 /// An append with the options that the released [`Append`] has no fields for.
-pub(crate) struct AppendRequest {
+pub struct AppendRequest {
+    /// The record and its conditions.
     pub append: Append,
+    /// Whether quotas may refuse it.
     pub enforcement: Enforcement,
     /// Ignored unless the append closes the stream.
     pub close_reason: Option<CloseReason>,
@@ -50,7 +53,7 @@ impl Inner {
         id: StreamId,
         request: AppendRequest,
         placed: &(dyn Fn() + Sync),
-    ) -> Result<Result<Appended, QuotaExceeded>, StreamError> {
+    ) -> Result<Appended, WriteError> {
         let append = &request.append;
         let deadline = self.deadline();
         let mut reorder_deadline = None;
@@ -104,18 +107,18 @@ impl Inner {
                     }
 
                     let producer = append.producer.as_ref().map(|p| (p.epoch, p.seq));
-                    return Ok(Ok(Appended { tail: end, eof: append.eof, duplicate: false, producer }));
+                    return Ok(Appended { tail: end, eof: append.eof, duplicate: false, producer });
                 }
                 Ok(Submitted::Duplicate(appended)) => {
                     boxed(|| self.wait_durable(stream, appended.tail, appended.eof, deadline)).await?;
                     count(&self.counters.duplicates);
-                    return Ok(Ok(appended));
+                    return Ok(appended);
                 }
                 Ok(Submitted::OverQuota(exceeded)) => {
                     // A successor may have stored this append, which would make it a duplicate.
                     boxed(|| self.confirm_ownership(stream)).await?;
                     count(&self.counters.refused);
-                    return Ok(Err(exceeded));
+                    return Err(exceeded.into());
                 }
                 Ok(Submitted::NotServing) => {
                     let stream = stream.clone();
@@ -129,7 +132,8 @@ impl Inner {
                         continue;
                     }
                     count(&self.counters.refused);
-                    return Err(boxed(|| self.confirm_rejection(stream, rejection, deadline)).await?);
+                    let confirmed = boxed(|| self.confirm_rejection(stream, rejection, deadline)).await?;
+                    return Err(confirmed.into());
                 }
             }
         }
