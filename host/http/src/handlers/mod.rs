@@ -4,6 +4,7 @@ pub mod action;
 pub mod batch;
 pub mod data;
 mod history;
+mod if_match;
 pub mod json_splitter;
 pub mod listing;
 pub mod live;

@@ -3,6 +3,7 @@
 //! If the stream has another owner, a handler returns [`Failure::Moved`] and the request is routed again.
 
 use super::data;
+use super::if_match::IfMatch;
 use crate::access::{Credential, WakeEvent, pace_uncompressed};
 use crate::body::Body;
 use crate::compression;
@@ -25,7 +26,7 @@ use headwater_node_protocol::offset::{Lineage, Offset, Token};
 use headwater_node_protocol::query::{self, Live, Query};
 use headwater_node_stream::quota::Enforcement;
 use headwater_node_stream::{
-    Append, AppendRequest, Appended, Create, CreateOptions, Created, ForkFrom, Info, NOWHERE, Read, ReadFrom,
+    Append, AppendRequest, Create, CreateOptions, Created, ForkFrom, Info, NOWHERE, Read, ReadFrom,
     StreamError, Streams, WriteError,
 };
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header, request};
@@ -98,11 +99,8 @@ impl Handler<'_> {
         // offset is an ordinary mismatch: duplicates and closed streams are reported first.
         let expected = expected.map(|token| token.position(&self.lineage(target)).unwrap_or(NOWHERE));
         let has_if_match = present.condition && requested.contains_key(header::IF_MATCH);
-        let required = has_if_match.then(|| etag::required_tail(requested, &self.lineage(target))).flatten();
-        let expected = match (expected, required) {
-            (Some(expected), Some(required)) if expected != required => Some(NOWHERE),
-            _ => expected.or(required),
-        };
+        let if_match = has_if_match.then(|| IfMatch::parse(requested, &self.lineage(target)));
+        let expected = if_match.map_or(expected, |if_match| if_match.expected_tail(expected));
 
         // Producers get 200 for new data and 204 for a close without data.
         let sends_data = producer.is_some() && !body.as_ref().is_ok_and(bytes::Bytes::is_empty);
@@ -125,15 +123,12 @@ impl Handler<'_> {
             return Err(Problem::outcome_unknown("append timed out; it may still be stored").into());
         };
 
-        if let Some(required) = required
-            && let Some(tail) = tail_to_match(&appended)
-            && tail != required
-        {
+        if let Some(tail) = if_match.and_then(|if_match| if_match.mismatch(&appended)) {
             return Err(Problem::not_matched(&self.lineage(target), tail).into());
         }
         let appended = appended.map_err(|e| self.write_failed(e, Some(target)))?;
 
-        let respond = if has_if_match { data::appended_with_tag } else { data::appended };
+        let respond = if if_match.is_some() { data::appended_with_tag } else { data::appended };
         // The first close wins.
         let reason = if appended.duplicate { self.close_reason(target.id, appended.eof)? } else { reason };
         let mut response = respond(appended, &self.lineage(target), sends_data);
@@ -496,16 +491,6 @@ impl Handler<'_> {
         let there = self.step(target, self.deadline, self.streams.look(target.id)).await?;
         there.map_err(|error| self.failed(error, Some(target)))?;
         Err(if self.is_stale(target) { Failure::Moved(self.shared.node) } else { bad.into() })
-    }
-}
-
-/// The tail that `If-Match` must name, if the append was refused for its position or was a repeated close. Such a close
-/// skips the stream's check, but must not confirm an end that the client has not seen.
-fn tail_to_match(appended: &Result<Appended, WriteError>) -> Option<Position> {
-    match appended {
-        Err(WriteError::Stream(StreamError::NotExpected { tail })) => Some(*tail),
-        Ok(Appended { tail, duplicate: true, producer: None, .. }) => Some(*tail),
-        _ => None,
     }
 }
 
