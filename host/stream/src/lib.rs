@@ -81,6 +81,7 @@ use headwater_store::tail::TailBudget;
 use lifecycle::acquire::Openers;
 use load::LoadSample;
 use losses::Losses;
+use maintenance::Maintenance;
 use maintenance::orphans::OrphanCandidates;
 use open::Ended;
 use parking_lot::Mutex;
@@ -99,6 +100,7 @@ const CLOCK_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct Streams {
     inner: Arc<Inner>,
+    maintenance: Arc<Maintenance>,
 }
 
 /// State shared by requests and background tasks.
@@ -130,14 +132,11 @@ struct Inner {
     tails: Arc<TailBudget>,
     /// Bytes that are logged and not committed.
     memory: Budget,
-    /// Held for each batch of compaction or relocation, because they share a memory budget.
-    rewrite_lock: tokio::sync::Mutex<()>,
     /// Keeps commits sequential, because an erasure commits too.
     commit_lock: tokio::sync::Mutex<()>,
     signal: Arc<CommitSignal>,
     counters: Arc<Counters>,
     load_sample: Mutex<LoadSample>,
-    trim_pass: Mutex<maintenance::trim::TrimPass>,
     /// Set when the session ends. All further requests fail.
     ended: watch::Sender<bool>,
     /// Set on graceful shutdown. No more streams are opened.
@@ -196,17 +195,16 @@ impl Streams {
             orphans: OrphanCandidates::default(),
             tails: TailBudget::new(settings.tail_bytes),
             memory: Budget::new(settings.uncommitted_bytes),
-            rewrite_lock: Default::default(),
             commit_lock: Default::default(),
             signal,
             counters,
             load_sample: Mutex::default(),
-            trim_pass: Mutex::default(),
             ended: watch::Sender::new(false),
             stopping: watch::Sender::new(false),
             stores,
             settings,
         });
+        let maintenance = Arc::new(Maintenance::new(inner.clone()));
 
         spawn_critical("stream-session", inner.clone().watch_session());
         spawn_critical("wal-version", inner.clone().follow_cluster_version());
@@ -214,12 +212,12 @@ impl Streams {
         spawn_critical("quotas", inner.clone().quota_loop());
         spawn_critical("idle-release", inner.clone().idle_loop());
         spawn_critical("close-timers", inner.clone().closing_loop());
-        spawn_critical("compaction", inner.clone().compact_loop());
-        spawn_critical("orphan-cleanup", inner.clone().orphan_loop());
+        spawn_critical("compaction", maintenance.clone().compact_loop());
+        spawn_critical("orphan-cleanup", maintenance.clone().orphan_loop());
         if inner.settings.opens_ahead {
             spawn_critical("open-ahead", inner.clone().open_ahead_loop());
         }
-        Streams { inner }
+        Streams { inner, maintenance }
     }
 
     /// Whether the shared store has recently rejected a write for lack of space.
@@ -304,7 +302,7 @@ impl Streams {
         lineage: StreamId,
         start: Position,
     ) -> BoxFuture<'_, Result<Position, StreamError>> {
-        Box::pin(self.inner.trim(stream, lineage, start))
+        Box::pin(self.maintenance.trim(stream, lineage, start))
     }
 
     /// Deletes the stream.
@@ -396,19 +394,19 @@ impl Streams {
     /// Deletes one batch of expired streams that are not open, and returns the batch size. One node suffices,
     /// but concurrent sweeps are safe.
     pub fn sweep(&self) -> BoxFuture<'_, Result<usize, StreamError>> {
-        Box::pin(self.inner.sweep())
+        Box::pin(self.maintenance.sweep())
     }
 
     /// Drops some of the runs that large trims and deletions have left. Returns false if there are none.
     #[doc(hidden)]
     pub fn drop_runs(&self) -> BoxFuture<'_, Result<bool, StreamError>> {
-        Box::pin(self.inner.drop_runs())
+        Box::pin(self.maintenance.drop_runs())
     }
 
     /// Trims one batch of streams to their retention limits. Returns the batch size, or 0 at the end of a
     /// pass. One node suffices, but concurrent passes are safe.
     pub fn trim_overdue(&self) -> BoxFuture<'_, Result<usize, StreamError>> {
-        Box::pin(self.inner.trim_overdue())
+        Box::pin(self.maintenance.trim_overdue())
     }
 
     /// Lists open streams with durable but uncommitted records. Every acknowledged append is either covered

@@ -110,7 +110,7 @@ impl Inner {
         let now_ms = if timed { self.wait_cluster_ms(deadline).await? } else { self.wall_ms() };
 
         let object = (!create.body.is_empty()).then(|| self.first_object(create, begin, now_ms));
-        let _guard = self.guard_objects(object.as_ref().map(|object| object.key));
+        let _guard = self.orphans.guard(object.as_ref().map(|object| object.key));
         let body = match &object {
             None => None,
             Some(object) => Some(self.store_body(object).await?),

@@ -4,8 +4,8 @@
 //! Batches and data objects are both ordered by stream id, so a batch reads one range of each source object
 //! however many streams it has. One command swaps in the new object, and garbage collection deletes the old ones.
 
+use super::Maintenance;
 use super::rewrite::{BatchCapacity, Contents};
-use crate::Inner;
 use crate::open::{OpenStream, Phase};
 use futures_util::stream::{self, StreamExt};
 use headwater_env::{add, count};
@@ -31,52 +31,53 @@ struct Output {
     replaced: Vec<usize>,
 }
 
-impl Inner {
+impl Maintenance {
     pub(crate) async fn compact_loop(self: Arc<Self>) {
-        let mut ended = self.ended.subscribe();
-        let mut stopping = self.stopping.subscribe();
+        let mut ended = self.inner.ended.subscribe();
+        let mut stopping = self.inner.stopping.subscribe();
         loop {
             tokio::select! {
                 biased;
                 _ = ended.wait_for(|ended| *ended) => return,
                 _ = stopping.wait_for(|stopping| *stopping) => return,
-                () = self.env.clock.sleep(self.settings.compact_every) => {}
+                () = self.inner.env.clock.sleep(self.inner.settings.compact_every) => {}
             }
             self.compact_all().await;
         }
     }
 
     async fn compact_all(self: &Arc<Self>) {
-        let mut streams = self.registry.all().into_iter();
-        while streams.len() > 0 && self.check_session().is_ok() && !*self.stopping.borrow() {
+        let mut streams = self.inner.registry.all().into_iter();
+        while streams.len() > 0 && self.inner.check_session().is_ok() && !*self.inner.stopping.borrow() {
             let _lock = self.rewrite_lock.lock().await;
-            let inner = self.clone();
-            let (merges, rest) = self.env.blocking(move || (inner.plan_merges(&mut streams), streams)).await;
+            let maintenance = self.clone();
+            let (merges, rest) =
+                self.inner.env.blocking(move || (maintenance.plan_merges(&mut streams), streams)).await;
             streams = rest;
             if merges.is_empty() {
                 continue;
             }
             let pieces: Vec<_> = merges.iter().flat_map(Merge::pieces).collect();
-            let inner = self.clone();
+            let maintenance = self.clone();
             let read = self.read_batch(pieces).await;
-            let outputs = self.env.blocking(move || inner.concatenate(&merges, read)).await;
+            let outputs = self.inner.env.blocking(move || maintenance.concatenate(&merges, read)).await;
             stream::iter(outputs).for_each_concurrent(CONCURRENCY, |output| self.replace(output)).await;
         }
     }
 
     /// Takes streams until a batch is full. Further merges of the last stream wait for the next pass.
     fn plan_merges(&self, streams: &mut impl Iterator<Item = Arc<OpenStream>>) -> Vec<Merge> {
-        let view = self.log.view();
-        let now_ms = self.earliest_ms();
+        let view = self.inner.log.view();
+        let now_ms = self.inner.earliest_ms();
         let mut swept = 0;
         let mut merges = Vec::new();
-        let mut capacity = BatchCapacity::new(self.stores.main.memory());
+        let mut capacity = BatchCapacity::new(self.inner.stores.main.memory());
         for stream in streams {
             let Some((committed, now_ms)) = view.stream(stream.id).zip(now_ms) else { continue };
             if stream.published().phase != Phase::Serving {
                 continue;
             }
-            let sets = stream.compaction.lock().plan(&view, committed, self.settings.run_bytes, now_ms);
+            let sets = stream.compaction.lock().plan(&view, committed, self.inner.settings.run_bytes, now_ms);
             for runs in sets {
                 capacity.add(runs.len(), runs.iter().map(Run::bytes).sum());
                 merges.push(Merge { stream: stream.clone(), runs });
@@ -94,7 +95,7 @@ impl Inner {
 
     /// Builds the new objects. `read` has one result for each run of `merges`, in order.
     fn concatenate(&self, merges: &[Merge], read: Vec<Result<Contents, ReadError>>) -> Vec<Output> {
-        let per_object = if self.log.view().version() >= V15 { usize::MAX } else { 1 };
+        let per_object = if self.inner.log.view().version() >= V15 { usize::MAX } else { 1 };
         let mut read = read.into_iter();
         let outputs = merges.chunks(per_object).filter_map(|merges| {
             let mut writer = Writer::new(0);
@@ -108,7 +109,7 @@ impl Inner {
                 writer.set_times(times);
                 replaced.push(runs.len());
             }
-            (!writer.is_empty()).then(|| Output { object: writer.finish(&self.keys), replaced })
+            (!writer.is_empty()).then(|| Output { object: writer.finish(&self.inner.keys), replaced })
         });
         outputs.collect()
     }
@@ -122,11 +123,11 @@ impl Inner {
         if let Err(error) = self.install(vec![object], command).await {
             tracing::debug!(%error, "compaction failed; will retry");
         }
-        let view = self.log.view();
+        let view = self.inner.log.view();
         for ((id, _, run), replaced) in runs.iter().zip(replaced) {
             if view.stream(*id).is_some_and(|stream| stream.runs.after(run.start).next() == Some(*run)) {
-                count(&self.counters.compactions);
-                add(&self.counters.compacted_runs, replaced as u64);
+                count(&self.inner.counters.compactions);
+                add(&self.inner.counters.compacted_runs, replaced as u64);
             }
         }
     }

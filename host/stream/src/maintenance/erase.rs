@@ -1,12 +1,13 @@
 //! A session's two parts in an erasure: it relocates the objects that hold deleted data, and deletes its own
 //! copies. The control loop orders them. See `docs/design/erasure.md`.
 
+use super::Maintenance;
 use super::deleted;
 use super::live::Source;
 use super::relocate::{PAGE_SIZE, Packing, Unread};
+use crate::Streams;
 use crate::api::StreamError;
 use crate::log::prepare_deletion;
-use crate::{Inner, Streams};
 use futures_util::future::{join, join_all};
 use headwater_env::BoxFuture;
 use headwater_metadata::erasure::{Checked, ErasureCommand, MAX_REMNANTS};
@@ -75,7 +76,7 @@ pub struct ObjectSizes(BTreeMap<ObjectKey, u64>);
 ///
 /// It judges all objects by that view, so it ends however much is deleted meanwhile.
 pub struct Eraser<'a> {
-    inner: &'a Inner,
+    maintenance: &'a Maintenance,
     deleted: Arc<View>,
     sizes: &'a mut ObjectSizes,
     /// Objects that were read and found clean, below cluster version 18.
@@ -116,14 +117,14 @@ impl Streams {
             false => sizes.0.retain(|object, _| view.refers_to(*object)),
         }
         let (clean, affected, progress) = Default::default();
-        Eraser { inner: &self.inner, deleted: view, sizes, clean, affected, progress, report }
+        Eraser { maintenance: &self.maintenance, deleted: view, sizes, clean, affected, progress, report }
     }
 
     /// Deletes this session's copies of what was deleted before the call: in its WAL, and in objects that it
     /// uploaded but the metadata does not know.
     pub fn erase_session(&self) -> BoxFuture<'static, Result<(), EraseError>> {
         // A commit or a trim must not be cancelled with the caller.
-        let task = tokio::spawn(self.inner.clone().erase_session());
+        let task = tokio::spawn(self.maintenance.clone().erase_session());
         Box::pin(async { task.await.map_err(|_| StreamError::unavailable("the erasure task failed"))? })
     }
 }
@@ -137,7 +138,7 @@ impl Eraser<'_> {
             let mut idle_rounds = 0;
             while idle_rounds < MAX_IDLE_ROUNDS {
                 // Otherwise these runs would keep their objects.
-                while self.inner.drop_runs().await? {}
+                while self.maintenance.drop_runs().await? {}
                 let before = self.progress.rewritten;
                 let round = self.round(&mut unread).await?;
                 if !round.has_found {
@@ -158,14 +159,14 @@ impl Eraser<'_> {
 
     /// Checks and rewrites the objects that the current view refers to. Stops at the first unavailable index.
     async fn round(&mut self, unread: &mut Unread<'_>) -> Result<Round, EraseError> {
-        let view = self.inner.log.view();
+        let view = self.maintenance.inner.log.view();
         let earlier = self.deleted.clone();
         let current = view.clone();
         let count = move || {
             let unchecked: usize = pages(&current).map(|page| page.objects.len()).sum();
             (deleted::with_trimmed_runs(&earlier, &current), unchecked)
         };
-        let (trimmed, unchecked) = self.inner.env.blocking(count).await;
+        let (trimmed, unchecked) = self.maintenance.inner.env.blocking(count).await;
         self.progress.unchecked = (trimmed.len() + unchecked) as u64;
         self.count_rewritten();
         let objects: Vec<ObjectKey> = trimmed.keys().copied().collect();
@@ -202,13 +203,14 @@ impl Eraser<'_> {
         unread: &mut Unread<'_>,
     ) -> Result<Checked, EraseError> {
         let mut sources = Vec::new();
-        for (object, index) in self.inner.read_indexes(objects).await {
+        for (object, index) in self.maintenance.read_indexes(objects).await {
             sources.push(Source { object, index: index?, owner: round.trimmed.get(&object).copied() });
         }
 
         let earlier = self.deleted.clone();
         let view = round.view.clone();
-        let findings = self.inner.env.blocking(move || Findings::of(&earlier, &view, sources)).await;
+        let findings =
+            self.maintenance.inner.env.blocking(move || Findings::of(&earlier, &view, sources)).await;
         let Findings { mut affected, clean, checked } = findings;
 
         if round.view.version() < V18 {
@@ -222,8 +224,8 @@ impl Eraser<'_> {
 
         affected.retain(|source| !unread.contains(source.object));
         if !affected.is_empty() {
-            let live = self.inner.find_live(affected).await;
-            let copied = self.inner.copy(live, Packing::Unchanged, unread).await?;
+            let live = self.maintenance.find_live(affected).await;
+            let copied = self.maintenance.copy(live, Packing::Unchanged, unread).await?;
             self.progress.copied_bytes += copied.bytes;
             round.has_found = true;
             round.has_moved |= copied.has_moved;
@@ -237,7 +239,8 @@ impl Eraser<'_> {
         if view.version() < V18 {
             return Ok(());
         }
-        let propose = |checked| self.inner.propose(Command::Erasure(ErasureCommand::Check(checked)));
+        let propose =
+            |checked| self.maintenance.inner.propose(Command::Erasure(ErasureCommand::Check(checked)));
         while let Some(excess) = checked.remnants.len().checked_sub(MAX_REMNANTS).filter(|it| *it > 0) {
             let remnants = checked.remnants.split_off(excess);
             let sizes = std::mem::take(&mut checked.sizes);
@@ -247,7 +250,7 @@ impl Eraser<'_> {
     }
 
     fn count_rewritten(&mut self) {
-        let view = self.inner.log.view();
+        let view = self.maintenance.inner.log.view();
         self.affected.retain(|object| view.refers_to(*object));
         self.progress.rewritten = self.progress.found - self.affected.len() as u64;
         (self.report)(self.progress);
@@ -321,37 +324,37 @@ impl Findings {
     }
 }
 
-impl Inner {
+impl Maintenance {
     async fn erase_session(self: Arc<Self>) -> Result<(), EraseError> {
-        let checks = join_all(self.stores.all().map(|store| store.check_versioning()));
+        let checks = join_all(self.inner.stores.all().map(|store| store.check_versioning()));
         let (erased, _) = join(self.erase_copies(), checks).await;
         erased
     }
 
-    async fn erase_copies(self: &Arc<Self>) -> Result<(), EraseError> {
-        let deadline = self.env.clock.monotonic() + SESSION_TIMEOUT;
-        self.barrier().await?;
+    async fn erase_copies(&self) -> Result<(), EraseError> {
+        let deadline = self.inner.env.clock.monotonic() + SESSION_TIMEOUT;
+        self.inner.barrier().await?;
         // Rewrites, recoveries and commits that began with an older view can still upload deleted bytes.
-        let rewritten = self.env.timeout_at(deadline, self.rewrite_lock.lock()).await;
+        let rewritten = self.inner.env.timeout_at(deadline, self.rewrite_lock.lock()).await;
         drop(rewritten.ok_or(EraseError::Timeout("waiting for a compaction"))?);
-        while !self.recoveries().is_empty() {
+        while !self.inner.recoveries().is_empty() {
             self.pause(deadline, "recovering another session's WAL").await?;
         }
-        let end = cut_wal(&self.wal).await?;
+        let end = cut_wal(&self.inner.wal).await?;
         loop {
-            self.commit_all().await?;
-            if self.applied_trim().is_some_and(|trim| trim >= end) {
+            self.inner.commit_all().await?;
+            if self.inner.applied_trim().is_some_and(|trim| trim >= end) {
                 break;
             }
             self.pause(deadline, "committing the WAL").await?;
         }
         // A copy of a data object that is still in flight could arrive after the object's deletion.
-        let arrived = self.env.timeout_at(deadline, self.stores.main.wait_for_copies()).await;
+        let arrived = self.inner.env.timeout_at(deadline, self.inner.stores.main.wait_for_copies()).await;
         arrived.ok_or(EraseError::Timeout("waiting for uploads in flight"))?;
         loop {
-            self.trim_wal().await;
-            if let Some(stores) = prepare_deletion(&*self.log, &self.stores).await
-                && is_wal_erased(&self.wal, stores.wal(), end).await
+            self.inner.trim_wal().await;
+            if let Some(stores) = prepare_deletion(&*self.inner.log, &self.inner.stores).await
+                && is_wal_erased(&self.inner.wal, stores.wal(), end).await
                 && self.delete_orphans().await
             {
                 return Ok(());
@@ -361,11 +364,11 @@ impl Inner {
     }
 
     async fn pause(&self, deadline: Duration, step: &'static str) -> Result<(), EraseError> {
-        self.check_session()?;
-        if self.remaining(deadline).is_zero() {
+        self.inner.check_session()?;
+        if self.inner.remaining(deadline).is_zero() {
             return Err(EraseError::Timeout(step));
         }
-        self.env.clock.sleep(RETRY_DELAY).await;
+        self.inner.env.clock.sleep(RETRY_DELAY).await;
         Ok(())
     }
 }

@@ -5,7 +5,7 @@
 //! not know afterwards are deleted. Uploads that land after their caller gave up are collected when the
 //! session has ended.
 
-use crate::Inner;
+use super::Maintenance;
 use crate::log::prepare_deletion;
 use headwater_env::add;
 use headwater_metadata::{Command, ObjectKey};
@@ -18,12 +18,18 @@ use std::time::Duration;
 /// Interval between collections.
 const INTERVAL: Duration = Duration::from_secs(20);
 
-/// Uploaded objects that may be orphaned.
+/// Uploaded objects that may be orphaned. Every uploader adds to them, and [`Maintenance`] takes them out.
 #[derive(Default)]
 pub(crate) struct OrphanCandidates {
     objects: Mutex<BTreeSet<ObjectKey>>,
-    /// Held during a collection, which takes the objects out.
-    collecting: tokio::sync::Mutex<()>,
+}
+
+impl OrphanCandidates {
+    /// Returns a guard to hold from before the upload until the referencing command completes or is
+    /// abandoned.
+    pub(crate) fn guard(&self, objects: impl IntoIterator<Item = ObjectKey>) -> PendingObjects<'_> {
+        PendingObjects { orphans: self, objects: objects.into_iter().collect() }
+    }
 }
 
 /// Guards objects that a command is about to reference. No new proposal may reference them once it is
@@ -39,35 +45,29 @@ impl Drop for PendingObjects<'_> {
     }
 }
 
-impl Inner {
-    /// Returns a guard to hold from before the upload until the referencing command completes or is
-    /// abandoned.
-    pub(crate) fn guard_objects(&self, objects: impl IntoIterator<Item = ObjectKey>) -> PendingObjects<'_> {
-        PendingObjects { orphans: &self.orphans, objects: objects.into_iter().collect() }
-    }
-
+impl Maintenance {
     pub(crate) async fn orphan_loop(self: Arc<Self>) {
-        let mut ended = self.ended.subscribe();
+        let mut ended = self.inner.ended.subscribe();
         // Advance the GC watermark now: older metadata does not know this session or its WAL.
-        prepare_deletion(&*self.log, &self.stores).await;
+        prepare_deletion(&*self.inner.log, &self.inner.stores).await;
         loop {
             tokio::select! {
                 biased;
                 _ = ended.wait_for(|ended| *ended) => return,
-                () = self.env.clock.sleep(INTERVAL) => {}
+                () = self.inner.env.clock.sleep(INTERVAL) => {}
             }
             // Retry WAL deletions that failed earlier.
-            self.trim_wal().await;
+            self.inner.trim_wal().await;
             self.delete_orphans().await;
         }
     }
 
     /// Returns false if some remain.
     pub(super) async fn delete_orphans(&self) -> bool {
-        let _collecting = self.orphans.collecting.lock().await;
-        let mut candidates = std::mem::take(&mut *self.orphans.objects.lock());
+        let _collecting = self.orphan_lock.lock().await;
+        let mut candidates = std::mem::take(&mut *self.inner.orphans.objects.lock());
         let forget_known = |candidates: &mut BTreeSet<ObjectKey>| {
-            let view = self.log.view();
+            let view = self.inner.log.view();
             candidates.retain(|object| !view.accounts_for(*object));
             view
         };
@@ -79,8 +79,8 @@ impl Inner {
 
         // Abandoned commands may still be in flight. A session's commands apply in order, so this no-op
         // settles them all.
-        if self.settle(Command::Forget { objects: Vec::new() }).await.is_err() {
-            self.orphans.objects.lock().extend(candidates);
+        if self.inner.settle(Command::Forget { objects: Vec::new() }).await.is_err() {
+            self.inner.orphans.objects.lock().extend(candidates);
             return false;
         }
         let view = forget_known(&mut candidates);
@@ -88,14 +88,14 @@ impl Inner {
             return true;
         }
 
-        self.env.blocking(move || view.verify_references()).await;
-        if let Some(stores) = prepare_deletion(&*self.log, &self.stores).await {
+        self.inner.env.blocking(move || view.verify_references()).await;
+        if let Some(stores) = prepare_deletion(&*self.inner.log, &self.inner.stores).await {
             let gone = collect::delete(&stores.main, &Vec::from_iter(candidates.iter().copied())).await;
-            add(&self.counters.leftovers_deleted, gone.len() as u64);
+            add(&self.inner.counters.leftovers_deleted, gone.len() as u64);
             candidates.retain(|object| !gone.contains(object));
         }
 
-        self.orphans.objects.lock().extend(&candidates);
+        self.inner.orphans.objects.lock().extend(&candidates);
         candidates.is_empty()
     }
 }

@@ -5,11 +5,12 @@
 //! copies only a fraction of what it frees, so it terminates. From cluster version 17, it leaves out the deleted
 //! parts of a run, which also serves to cut the runs that are kept for forks.
 
+use super::Maintenance;
 use super::live::{LivePiece, Source, live_pieces};
 use super::rewrite::{BatchCapacity, CONCURRENCY};
 use super::surplus;
+use crate::Streams;
 use crate::api::StreamError;
-use crate::{Inner, Streams};
 use futures_util::stream::{self, StreamExt};
 use headwater_env::add;
 use headwater_metadata::version::V17;
@@ -61,7 +62,7 @@ impl Streams {
     pub async fn relocate(&self, lost: &mut LostObjects) {
         let mut unread = Unread { lost: &mut lost.0, skipped: BTreeSet::new() };
         loop {
-            match self.inner.relocate(&mut unread).await {
+            match self.maintenance.relocate(&mut unread).await {
                 Ok(true) => {}
                 Ok(false) => return,
                 Err(error) => {
@@ -85,14 +86,14 @@ impl Streams {
         }
         let surplus = self.inner.env.blocking(move || surplus::search(&view, from)).await;
         let mut unread = Unread { lost: &mut lost.0, skipped: BTreeSet::new() };
-        if let Err(error) = self.inner.cut(surplus.pieces, &mut unread).await {
+        if let Err(error) = self.maintenance.cut(surplus.pieces, &mut unread).await {
             tracing::debug!(%error, "failed to cut the runs that are kept for forks; will retry");
         }
         surplus.next
     }
 }
 
-impl Inner {
+impl Maintenance {
     /// Copies the readable parts of runs, and leaves the rest of their objects in place.
     async fn cut(&self, pieces: Vec<LivePiece>, unread: &mut Unread<'_>) -> Result<(), StreamError> {
         let readable = pieces.into_iter().filter_map(|it| match it.piece {
@@ -100,7 +101,7 @@ impl Inner {
             _ => None,
         });
         let (runs, pieces): (Vec<Run>, Vec<LivePiece>) = readable.unzip();
-        let times = read_times(&self.stores.main, &runs).await;
+        let times = read_times(&self.inner.stores.main, &runs).await;
         let timed = pieces
             .into_iter()
             .zip(times)
@@ -110,7 +111,7 @@ impl Inner {
 
     /// Runs one round and returns true if anything moved.
     async fn relocate(&self, unread: &mut Unread<'_>) -> Result<bool, StreamError> {
-        let view = self.log.view();
+        let view = self.inner.log.view();
         unread.lost.retain(|object| view.refers_to(*object));
         let sparse = view.sparse_objects().filter(|object| !unread.contains(*object));
         let objects: Vec<ObjectKey> = sparse.take(MAX_SOURCES).collect();
@@ -142,7 +143,7 @@ impl Inner {
         objects: &[ObjectKey],
     ) -> Vec<(ObjectKey, Result<Option<Index>, ReadError>)> {
         let reads = stream::iter(objects.to_vec()).map(|object| async move {
-            match read_full_index(&self.stores.main, object).await {
+            match read_full_index(&self.inner.stores.main, object).await {
                 Err(error) if error.is_loss() => (object, Ok(None)),
                 read => (object, read.map(Some)),
             }
@@ -151,8 +152,8 @@ impl Inner {
     }
 
     pub(super) async fn find_live(&self, sources: Vec<Source>) -> Vec<LivePiece> {
-        let view = self.log.view();
-        self.env.blocking(move || live_pieces(&view, &sources)).await
+        let view = self.inner.log.view();
+        self.inner.env.blocking(move || live_pieces(&view, &sources)).await
     }
 
     /// Copies pieces into new objects, in as many batches as it takes.
@@ -174,9 +175,9 @@ impl Inner {
 
     /// Takes a batch from the end of `live`, and orders it by stream for compaction.
     fn next_relocation(&self, live: &mut Vec<LivePiece>) -> Vec<LivePiece> {
-        let view = self.log.view();
+        let view = self.inner.log.view();
         let mut batch = Vec::new();
-        let mut capacity = BatchCapacity::new(self.stores.main.memory());
+        let mut capacity = BatchCapacity::new(self.inner.stores.main.memory());
         while !capacity.is_full()
             && let Some(it) = live.pop()
         {
@@ -201,7 +202,7 @@ impl Inner {
     ) -> Result<bool, StreamError> {
         let read = self.read_bytes(live.iter().map(|it| (it.stream, it.piece)).collect()).await;
 
-        let view = self.log.view();
+        let view = self.inner.log.view();
         let mut outputs = BTreeMap::new();
         for (it, read) in live.iter().zip(read) {
             let source = it.piece.object();
@@ -233,7 +234,7 @@ impl Inner {
         let mut objects = Vec::new();
         let mut moves = Vec::new();
         for (writer, copied) in outputs.into_values() {
-            let object = writer.finish(&self.keys);
+            let object = writer.finish(&self.inner.keys);
             moves.extend(copied.iter().zip(&object.runs).filter_map(|(it, to)| moved(it, to)));
             objects.push(object);
         }
@@ -243,14 +244,14 @@ impl Inner {
 
         let targets: Vec<ObjectKey> = moves.iter().map(|it| it.to.object()).collect();
         self.install(objects, Command::Relocate { moved: moves }).await?;
-        let view = self.log.view();
+        let view = self.inner.log.view();
         let count = targets.into_iter().filter(|object| view.refers_to(*object)).count();
-        add(&self.counters.relocated, count as u64);
+        add(&self.inner.counters.relocated, count as u64);
         Ok(count > 0)
     }
 }
 
-/// The result of [`Inner::copy`].
+/// The result of [`Maintenance::copy`].
 #[derive(Default)]
 pub(super) struct Copied {
     pub has_moved: bool,

@@ -1,6 +1,6 @@
 //! The batch limits and I/O that compaction and relocation share.
 
-use crate::Inner;
+use super::Maintenance;
 use crate::age::stores_times;
 use crate::api::StreamError;
 use crate::write::commit::{MAX_RUNS, OBJECT_BYTES};
@@ -47,7 +47,7 @@ impl BatchCapacity {
     }
 }
 
-impl Inner {
+impl Maintenance {
     /// Reads a batch with its times.
     pub(super) async fn read_batch(&self, batch: Vec<(StreamId, Piece)>) -> Vec<Result<Contents, ReadError>> {
         let pieces: Vec<Piece> = batch.iter().map(|(_, piece)| *piece).collect();
@@ -59,14 +59,18 @@ impl Inner {
     /// Reads a batch and reports what is lost. The caller holds `rewrite_lock` until it has dropped the bytes.
     pub(super) async fn read_bytes(&self, batch: Vec<(StreamId, Piece)>) -> Vec<Result<Bytes, ReadError>> {
         let (ids, pieces): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
-        let results =
-            object::read_pieces(&self.stores.main, &pieces, self.stores.main.memory().rewrites() / 4).await;
+        let results = object::read_pieces(
+            &self.inner.stores.main,
+            &pieces,
+            self.inner.stores.main.memory().rewrites() / 4,
+        )
+        .await;
         let mut lost = Vec::new();
         for ((id, piece), result) in ids.into_iter().zip(pieces.iter().copied()).zip(&results) {
             lost.extend(result.as_ref().err().filter(|it| it.is_loss()).map(|it| (id, piece, it.clone())));
         }
         if !lost.is_empty()
-            && let Err(error) = self.losses.record(&lost).await
+            && let Err(error) = self.inner.losses.record(&lost).await
         {
             tracing::warn!(%error, "cannot tell whether unreadable data is still needed");
         }
@@ -74,13 +78,13 @@ impl Inner {
     }
 
     async fn read_times(&self, pieces: &[Piece]) -> Vec<Result<Times, ReadError>> {
-        let stores_times = stores_times(&self.log.view());
+        let stores_times = stores_times(&self.inner.log.view());
         let timed = |piece: &Piece| match piece {
             Piece::Run(run) if stores_times => Some(*run),
             _ => None,
         };
         let runs: Vec<Run> = pieces.iter().filter_map(timed).collect();
-        let mut read = object::read_times(&self.stores.main, &runs).await.into_iter();
+        let mut read = object::read_times(&self.inner.stores.main, &runs).await.into_iter();
         let next = |piece| timed(piece).and_then(|_| read.next()).unwrap_or(Ok(Times::new(Position(0))));
         pieces.iter().map(next).collect()
     }
@@ -88,13 +92,13 @@ impl Inner {
     /// Uploads objects and proposes the only command that may reference them. Between two commands, an
     /// object could be unlinked and deleted.
     pub(super) async fn install(&self, objects: Vec<Object>, command: Command) -> Result<(), StreamError> {
-        let _guard = self.guard_objects(objects.iter().map(|object| object.key));
-        let puts =
-            stream::iter(objects).map(|object| async move { object::put(&self.stores.main, &object).await });
+        let _guard = self.inner.orphans.guard(objects.iter().map(|object| object.key));
+        let puts = stream::iter(objects)
+            .map(|object| async move { object::put(&self.inner.stores.main, &object).await });
         // No upload is abandoned, because one that landed later would escape the orphan collection.
         let results: Vec<_> = puts.buffer_unordered(CONCURRENCY).collect().await;
         let stored: Result<(), _> = results.into_iter().collect();
         stored.map_err(|error| StreamError::Store(error.to_string().into()))?;
-        self.settle(command).await.map(drop)
+        self.inner.settle(command).await.map(drop)
     }
 }

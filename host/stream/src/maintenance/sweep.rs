@@ -5,11 +5,10 @@
 //! the epoch, so it misses a stream opened in the meantime. Batches are bounded to leave space for other
 //! proposals in every log entry.
 
-use crate::Inner;
+use super::Maintenance;
 use crate::api::StreamError;
 use headwater_env::{add, count};
 use headwater_metadata::{Command, Outcome, Rejection};
-use std::sync::Arc;
 use tokio::task::JoinSet;
 
 /// Deletes per batch: half a metadata log entry.
@@ -17,17 +16,19 @@ const BATCH_SIZE: usize = 128;
 /// Grace period after expiry, because even synchronized clocks differ slightly.
 const GRACE_MS: u64 = 5_000;
 
-impl Inner {
+impl Maintenance {
     /// Returns the batch size, or 0 if there is nothing to do.
-    pub(crate) async fn sweep(self: &Arc<Self>) -> Result<usize, StreamError> {
-        self.check_session()?;
-        let Some(now) = self.earliest_ms().map(|now| now.saturating_sub(GRACE_MS)) else { return Ok(0) };
+    pub(crate) async fn sweep(&self) -> Result<usize, StreamError> {
+        self.inner.check_session()?;
+        let Some(now) = self.inner.earliest_ms().map(|now| now.saturating_sub(GRACE_MS)) else {
+            return Ok(0);
+        };
 
-        let view = self.log.view();
+        let view = self.inner.log.view();
         let mut deletes = JoinSet::new();
         for stream in view.expired(now).filter(|it| view.waits_for_recovery(it).is_none()).take(BATCH_SIZE) {
             let command = Command::DeleteStream { stream: stream.id, epoch: stream.epoch };
-            let inner = self.clone();
+            let inner = self.inner.clone();
             deletes.spawn(async move { inner.propose(command).await });
         }
 
@@ -42,22 +43,22 @@ impl Inner {
                 }
                 Ok(Ok(Outcome::Rejected(why))) => {
                     tracing::debug!(%why, "deletion of an expired stream was rejected");
-                    count(&self.counters.sweeps_refused);
+                    count(&self.inner.counters.sweeps_refused);
                 }
                 Ok(Err(error)) => failed = Some(error),
                 Err(_) => failed = Some(StreamError::unavailable("delete task failed")),
             }
         }
 
-        add(&self.counters.swept, deleted);
-        add(&self.counters.deletes, deleted);
+        add(&self.inner.counters.swept, deleted);
+        add(&self.inner.counters.deletes, deleted);
         failed.map_or(Ok(proposed), Err)
     }
 
     /// Drops some of the runs that large trims and deletions have left. Returns false if there are none.
     pub(crate) async fn drop_runs(&self) -> Result<bool, StreamError> {
-        let Some(stream) = self.log.view().with_runs_to_drop().next() else { return Ok(false) };
-        match self.propose(Command::DropRuns { stream }).await? {
+        let Some(stream) = self.inner.log.view().with_runs_to_drop().next() else { return Ok(false) };
+        match self.inner.propose(Command::DropRuns { stream }).await? {
             Outcome::Rejected(_) => Err(StreamError::Fenced),
             Outcome::Applied(_) | Outcome::Redundant(_) => Ok(true),
         }

@@ -3,10 +3,11 @@
 //! A batch needs only the metadata view, regardless of ownership: committed positions never change, and
 //! a delayed trim is idempotent. Owners and readers see the new start in their own views.
 
+use super::Maintenance;
+use crate::Streams;
 use crate::api::StreamError;
 use crate::lifecycle::acquire::store_error;
 use crate::read::{AttemptError, Location, chain};
-use crate::{Inner, Streams};
 use headwater_env::{BoxFuture, count};
 use headwater_metadata::{Command, Outcome, Position, Rejection, Stream, StreamId, View, canonical_name};
 use std::collections::BTreeMap;
@@ -20,7 +21,7 @@ const MAX_WATCHED: usize = 5_000;
 
 /// The progress of the trims to retention limits.
 #[derive(Default)]
-pub(crate) struct TrimPass {
+pub(super) struct TrimPass {
     /// The last watched stream that a batch has looked at.
     cursor: StreamId,
     /// The positions for which a boundary has been looked up, so that an idle stream costs one request.
@@ -44,13 +45,13 @@ impl Streams {
         stream: StreamId,
         position: Position,
     ) -> BoxFuture<'_, Result<Position, StreamError>> {
-        Box::pin(self.inner.boundary(stream, position))
+        Box::pin(self.maintenance.boundary(stream, position))
     }
 }
 
-impl Inner {
+impl Maintenance {
     async fn boundary(&self, id: StreamId, position: Position) -> Result<Position, StreamError> {
-        let view = self.log.view();
+        let view = self.inner.log.view();
         let stream = view.stream(id).ok_or(StreamError::NotFound)?;
         if position <= stream.start || position >= stream.end {
             return Ok(position.clamp(stream.start, stream.end));
@@ -58,10 +59,10 @@ impl Inner {
         let pieces = chain::pieces(&view, stream, position, Position(position.0 + 1), u64::MAX);
         // Lost data has no run.
         let Some(run) = pieces.and_then(|pieces| Some(pieces.first()?.run)) else { return Ok(stream.start) };
-        let boundary = match self.cache.times(&[run]).await {
+        let boundary = match self.inner.cache.times(&[run]).await {
             Ok(times) => times.first().map_or(run.start, |times| times.boundary(position)),
             // A compaction has replaced the object.
-            Err(error) if error.is_loss() && !self.log.view().refers_to(run.object) => {
+            Err(error) if error.is_loss() && !self.inner.log.view().refers_to(run.object) => {
                 return Err(StreamError::unavailable("the stream changed during the trim"));
             }
             Err(error) if error.is_loss() => run.start,
@@ -72,14 +73,14 @@ impl Inner {
 
     /// Only committed data can be trimmed, so the owner commits up to `start` first.
     pub(crate) async fn trim(
-        self: &Arc<Self>,
+        &self,
         id: StreamId,
         lineage: StreamId,
         start: Position,
     ) -> Result<Position, StreamError> {
         let changed = || StreamError::unavailable("the stream changed during the trim");
-        let deadline = self.deadline();
-        match self.find(id, false, deadline).await? {
+        let deadline = self.inner.deadline();
+        match self.inner.find(id, false, deadline).await? {
             Location::Objects(stream) if start > stream.end => {
                 return Err(StreamError::BeyondTail { tail: stream.end });
             }
@@ -87,24 +88,26 @@ impl Inner {
             Location::Here(in_use) => {
                 let tail = in_use.stream().published().durable;
                 if start > tail {
-                    self.confirm_ownership(in_use.stream()).await?;
+                    self.inner.confirm_ownership(in_use.stream()).await?;
                     return Err(StreamError::BeyondTail { tail });
                 }
-                self.wait_committed(in_use.stream(), start, deadline).await.map_err(|error| match error {
-                    AttemptError::Retry => changed(),
-                    AttemptError::Failed(error) => error,
-                })?;
+                self.inner.wait_committed(in_use.stream(), start, deadline).await.map_err(
+                    |error| match error {
+                        AttemptError::Retry => changed(),
+                        AttemptError::Failed(error) => error,
+                    },
+                )?;
             }
         }
 
         // After a loss of data, the position may be within another record.
-        if self.log.view().stream(id).is_some_and(|stream| stream.offsets != lineage) {
+        if self.inner.log.view().stream(id).is_some_and(|stream| stream.offsets != lineage) {
             return Err(changed());
         }
 
-        match self.propose(Command::Trim { stream: id, start }).await? {
-            Outcome::Applied(_) | Outcome::Redundant(_) => Ok(self.start_of(id).max(start)),
-            Outcome::Rejected(Rejection::NoStream(_)) => Err(self.deleted(id)),
+        match self.inner.propose(Command::Trim { stream: id, start }).await? {
+            Outcome::Applied(_) | Outcome::Redundant(_) => Ok(self.inner.start_of(id).max(start)),
+            Outcome::Rejected(Rejection::NoStream(_)) => Err(self.inner.deleted(id)),
             Outcome::Rejected(Rejection::NotRegistered { .. }) => Err(StreamError::Fenced),
             Outcome::Rejected(_) => Err(changed()),
         }
@@ -112,23 +115,23 @@ impl Inner {
 
     /// Returns the batch size, or 0 at the end of a pass.
     pub(crate) async fn trim_overdue(self: &Arc<Self>) -> Result<usize, StreamError> {
-        self.check_session()?;
-        let Some(now) = self.earliest_ms() else { return Ok(0) };
-        let view = self.log.view();
+        self.inner.check_session()?;
+        let Some(now) = self.inner.earliest_ms() else { return Ok(0) };
+        let view = self.inner.log.view();
         if view.due_for_trim(now).chain(view.watched_for_trim(StreamId(0))).next().is_none() {
             *self.trim_pass.lock() = TrimPass::default();
             return Ok(0);
         }
-        let inner = self.clone();
+        let maintenance = self.clone();
         let mut trims = JoinSet::new();
-        for overdue in self.env.blocking(move || inner.next_batch(&view, now)).await {
+        for overdue in self.inner.env.blocking(move || maintenance.next_batch(&view, now)).await {
             trims.spawn(self.clone().trim_to_limits(overdue));
         }
         let proposed = trims.len();
         let mut failed = None;
         while let Some(done) = trims.join_next().await {
             match done {
-                Ok(Ok(Some(Outcome::Applied(_)))) => count(&self.counters.trims),
+                Ok(Ok(Some(Outcome::Applied(_)))) => count(&self.inner.counters.trims),
                 // Concurrently deleted or trimmed.
                 Ok(Ok(None | Some(Outcome::Redundant(_) | Outcome::Rejected(Rejection::NoStream(_))))) => {}
                 Ok(Ok(Some(Outcome::Rejected(why)))) => tracing::warn!(%why, "stream trim was rejected"),
@@ -186,8 +189,8 @@ impl Inner {
                 Err(error) => return Err(error),
             }
         }
-        let outcome = match whole_runs.max(boundary).filter(|start| *start > self.start_of(stream)) {
-            Some(start) => Some(self.propose(Command::Trim { stream, start }).await?),
+        let outcome = match whole_runs.max(boundary).filter(|start| *start > self.inner.start_of(stream)) {
+            Some(start) => Some(self.inner.propose(Command::Trim { stream, start }).await?),
             None => None,
         };
         if let Some(first_kept) = first_kept.filter(|_| boundary.is_some()) {

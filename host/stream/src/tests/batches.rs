@@ -90,7 +90,7 @@ async fn damaged_and_deleted_streams_do_not_fail_their_batch() {
     let damaged = runs(&cluster, ids[0])[3];
     cluster.damage_at(layout::data(damaged.object).as_ref(), Some(damaged.offset)).await;
     // Confirming the damage keeps the batch open for seconds.
-    until(async || p.streams.inner.rewrite_lock.try_lock().is_err()).await;
+    until(async || p.streams.maintenance.is_rewriting()).await;
     p.streams.delete(ids[1]).await.unwrap();
     pause(PASS).await;
     assert_eq!([0, 2, 3].map(|n| runs(&cluster, ids[n]).len()), [16, 1, 1]);

@@ -108,7 +108,7 @@ impl Inner {
         let (objects, covered, rest) = self.env.blocking(build).await;
         *dirty = rest;
 
-        let _guard = self.guard_objects(objects.iter().map(|object| object.key));
+        let _guard = self.orphans.guard(objects.iter().map(|object| object.key));
         let result = self.store_and_commit(&objects, &covered).await;
 
         for CoveredStream { stream, .. } in covered.values() {

@@ -185,7 +185,7 @@ impl<'a> Batch<'a> {
         }
         self.wait_for_uploads(CONCURRENT_UPLOADS - 1).await?;
         let object = std::mem::replace(&mut self.writer, Writer::new(0)).finish(&self.inner.keys);
-        self.guards.push(self.inner.guard_objects([object.key]));
+        self.guards.push(self.inner.orphans.guard([object.key]));
         for run in &object.runs {
             let runs = self.runs.entry(run.stream).or_default();
             match runs.last_mut() {
