@@ -79,6 +79,8 @@ use headwater_store::internal::{Budget, Stores};
 use headwater_store::object::{CheckpointReader, Keys};
 use headwater_store::tail::TailBudget;
 use lifecycle::acquire::Openers;
+use lifecycle::evict::Evictor;
+use lifecycle::idle::IdleRelease;
 use load::LoadSample;
 use losses::Losses;
 use maintenance::Maintenance;
@@ -88,7 +90,6 @@ use parking_lot::Mutex;
 use read::freshness::NextBarrier;
 use registry::Registry;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::watch;
 use write::schedule::CommitSignal;
@@ -101,6 +102,7 @@ const CLOCK_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Streams {
     inner: Arc<Inner>,
     maintenance: Arc<Maintenance>,
+    idle: Arc<IdleRelease>,
 }
 
 /// State shared by requests and background tasks.
@@ -124,10 +126,7 @@ struct Inner {
     recoveries: recover::progress::Recoveries,
     /// Earliest monotonic time at which another stream may be released for failing to load.
     next_unloadable_release: Mutex<Duration>,
-    /// Earliest monotonic time for the next eviction scan. Locked during a scan.
-    next_eviction_scan: tokio::sync::Mutex<Duration>,
-    /// Set when a node is low on memory, until some idle streams have been released.
-    is_memory_wanted: AtomicBool,
+    evictor: Evictor,
     orphans: OrphanCandidates,
     tails: Arc<TailBudget>,
     /// Bytes that are logged and not committed.
@@ -190,8 +189,7 @@ impl Streams {
             openers: Openers::default(),
             recoveries: Default::default(),
             next_unloadable_release: Mutex::default(),
-            next_eviction_scan: Default::default(),
-            is_memory_wanted: AtomicBool::new(false),
+            evictor: Evictor::default(),
             orphans: OrphanCandidates::default(),
             tails: TailBudget::new(settings.tail_bytes),
             memory: Budget::new(settings.uncommitted_bytes),
@@ -205,19 +203,20 @@ impl Streams {
             settings,
         });
         let maintenance = Arc::new(Maintenance::new(inner.clone()));
+        let idle = Arc::new(IdleRelease::new(inner.clone()));
 
         spawn_critical("stream-session", inner.clone().watch_session());
         spawn_critical("wal-version", inner.clone().follow_cluster_version());
         spawn_critical("commit", inner.clone().commit_loop());
         spawn_critical("quotas", inner.clone().quota_loop());
-        spawn_critical("idle-release", inner.clone().idle_loop());
+        spawn_critical("idle-release", idle.clone().run());
         spawn_critical("close-timers", inner.clone().closing_loop());
         spawn_critical("compaction", maintenance.clone().compact_loop());
         spawn_critical("orphan-cleanup", maintenance.clone().orphan_loop());
         if inner.settings.opens_ahead {
             spawn_critical("open-ahead", inner.clone().open_ahead_loop());
         }
-        Streams { inner, maintenance }
+        Streams { inner, maintenance, idle }
     }
 
     /// Whether the shared store has recently rejected a write for lack of space.
@@ -352,10 +351,10 @@ impl Streams {
         Box::pin(self.inner.hand_over(stream))
     }
 
-    /// Has some of the least recently used streams released soon, because a node is low on memory.
+    /// Releases some of the least recently used streams soon, because a node is low on memory.
     #[doc(hidden)]
     pub fn release_idle(&self) {
-        self.inner.is_memory_wanted.store(true, Relaxed);
+        self.idle.request_memory();
     }
 
     /// Whether this session serves the stream at the moment.
@@ -460,6 +459,17 @@ impl Inner {
     /// Fails once the session is over.
     fn check_session(&self) -> Result<(), StreamError> {
         if *self.ended.borrow() { Err(StreamError::Fenced) } else { Ok(()) }
+    }
+
+    /// Resolves when the session has ended or is stopping.
+    async fn stopped(&self) {
+        let mut ended = self.ended.subscribe();
+        let mut stopping = self.stopping.subscribe();
+        tokio::select! {
+            biased;
+            _ = ended.wait_for(|ended| *ended) => {}
+            _ = stopping.wait_for(|stopping| *stopping) => {}
+        }
     }
 
     /// Cluster time, or the local clock while that is unknown. Must not be used to decide expiry.

@@ -224,7 +224,7 @@ impl Inner {
                         return Err(StreamError::unavailable("the node is stopping"));
                     }
                     if slot.is_none() {
-                        slot = Some(self.reserve_slot(deadline).await?);
+                        slot = Some(self.evictor.reserve_slot(self, deadline).await?);
                     }
                     self.attempt_open(id, open, places, deadline).await?;
                 }

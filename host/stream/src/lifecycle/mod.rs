@@ -3,9 +3,10 @@
 pub(crate) mod acquire;
 pub(crate) mod create;
 mod delete;
+pub(crate) mod evict;
 pub(crate) mod expiry;
 mod fork;
-mod idle;
+pub(crate) mod idle;
 mod open_ahead;
 pub(crate) mod place;
 pub mod recover;

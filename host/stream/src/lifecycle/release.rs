@@ -11,8 +11,7 @@ use crate::Inner;
 use crate::api::StreamError;
 use crate::lifecycle::expiry;
 use crate::open::{Ended, OpenStream, Phase};
-use crate::registry::OpenSlot;
-use headwater_env::{add, count, fail_point};
+use headwater_env::{count, fail_point};
 use headwater_metadata::{Command, Ownership, Position, Renewal, Stream, StreamEpoch, StreamId};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,10 +19,6 @@ use tokio::task::JoinSet;
 
 /// Maximum concurrent releases.
 const CONCURRENCY: usize = 256;
-/// Delay per open stream after a scan that found nothing to evict, about ten times the cost of the scan.
-const SCAN_DELAY_PER_STREAM: Duration = Duration::from_micros(10);
-/// How long one eviction may block further scans.
-const EVICTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a stream is released.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -70,8 +65,8 @@ impl Inner {
         Ok(())
     }
 
-    /// Flushes and releases a stream with a pending transfer. An owned stream that is not in memory (see
-    /// [`Inner::load_absent`]) is loaded first, because only its owner can release it.
+    /// Flushes and releases a stream with a pending transfer. An owned stream that is not in memory is loaded
+    /// first, because only its owner can release it.
     pub(crate) async fn hand_over(self: &Arc<Self>, id: StreamId) -> Result<TransferOutcome, StreamError> {
         loop {
             let deadline = self.deadline();
@@ -218,57 +213,6 @@ impl Inner {
         stream.end(how);
         self.registry.remove(stream);
         true
-    }
-
-    /// Reserves capacity for one more open stream, evicting idle ones if necessary.
-    pub(crate) async fn reserve_slot(self: &Arc<Self>, deadline: Duration) -> Result<OpenSlot, StreamError> {
-        loop {
-            if let Some(slot) = self.registry.try_reserve(self.settings.max_open) {
-                return Ok(slot);
-            }
-            // A scan visits every open stream, and concurrent scans would pick the same victims.
-            if let Ok(mut next_eviction_scan) = self.next_eviction_scan.try_lock()
-                && self.env.clock.monotonic() >= *next_eviction_scan
-            {
-                if self.evict_idle().await? > 0 {
-                    continue;
-                }
-                let open = u32::try_from(self.registry.len()).unwrap_or(u32::MAX);
-                *next_eviction_scan = self.env.clock.monotonic() + SCAN_DELAY_PER_STREAM * open;
-            }
-            if self.remaining(deadline).is_zero() {
-                return Err(StreamError::unavailable("too many streams are open and in use"));
-            }
-            self.env.clock.sleep(Duration::from_millis(20)).await;
-        }
-    }
-
-    /// Releases some idle streams and returns how many, or 0 on timeout.
-    async fn evict_idle(self: &Arc<Self>) -> Result<usize, StreamError> {
-        // Evict in batches to amortize the scan.
-        let batch_size = 1 + self.settings.max_open / 64;
-        if self.least_recently_used(batch_size).is_empty() {
-            return Ok(0);
-        }
-        self.barrier().await?;
-        // Rescan, because requests may have arrived during the barrier.
-        let inner = self.clone();
-        let streams = self.least_recently_used(batch_size);
-        let releasing = tokio::spawn(async move {
-            let released = inner.release_all(streams).await;
-            add(&inner.counters.room_closes, released as u64);
-            released
-        });
-        Ok(self.env.timeout(EVICTION_TIMEOUT, releasing).await.and_then(Result::ok).unwrap_or(0))
-    }
-
-    /// Returns the least recently used idle streams that are still serving.
-    pub(super) fn least_recently_used(&self, batch_size: usize) -> Vec<Arc<OpenStream>> {
-        let mut idle: Vec<_> =
-            self.registry.all().into_iter().filter_map(|s| Some((s.usage.idle_since()?, s))).collect();
-        idle.retain(|(_, stream)| stream.published().phase == Phase::Serving);
-        idle.sort_by_key(|(since, stream)| (*since, stream.id));
-        idle.into_iter().take(batch_size).map(|(_, stream)| stream).collect()
     }
 
     /// Releases streams concurrently and returns how many succeeded.
