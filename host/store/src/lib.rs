@@ -28,11 +28,8 @@ pub mod compact;
 mod compat;
 mod counters;
 mod create;
-mod database;
 mod diagnosis;
 mod failure;
-mod folders;
-mod free_space;
 mod generation;
 mod header;
 mod health;
@@ -42,7 +39,6 @@ mod identity;
 mod invariant;
 pub mod layout;
 mod listing;
-mod local;
 mod loss;
 mod memory;
 pub mod object;
@@ -81,9 +77,9 @@ pub use wal::{Permit, Record, Sink, Ticket, Wal, WalError, WalOptions};
 /// For the other crates of the workspace. Not a stable API.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::backend::database::{Database, Server, server_changed};
     pub use crate::budget::Budget;
     pub use crate::checksum::crc32c_append;
-    pub use crate::database::{Database, Server, server_changed};
     pub use crate::health::time_write;
     pub use crate::id_object::{IdObject, resembles_id};
     pub use crate::invariant::AbortOnPanic;

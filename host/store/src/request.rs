@@ -1,8 +1,8 @@
 //! What all store requests share: timeouts, error classification and retries. Also deletes.
 
 use crate::backend::Backend;
+use crate::backend::local::SyncError;
 use crate::failure::{Cause, Failure, Reason};
-use crate::local::SyncError;
 use crate::stats::Method;
 use crate::storage_class;
 use crate::store::Store;

@@ -1,16 +1,16 @@
 //! Opens and probes a store, and manages its cluster-wide objects: the cluster id and peer addresses.
 
 use crate::backend::Backend;
+use crate::backend::database::{Database, Server};
+use crate::backend::folders::Folders;
+use crate::backend::local::LocalFiles;
 use crate::bucket::{self, Provider, Refresher};
 use crate::counters::Counters;
 use crate::create::Created;
-use crate::database::{Database, Server};
 use crate::diagnosis::describe;
 use crate::failure::{Cause, Failure, Reason};
-use crate::folders::Folders;
 use crate::hedge::Hedging;
 use crate::layout;
-use crate::local::LocalFiles;
 use crate::memory::MemoryBudget;
 use crate::postgres::{self, Postgres};
 use crate::redact;

@@ -1,6 +1,6 @@
 //! Classifies a failure of PostgreSQL, PgBouncer or the connection, and finds its remedy.
 
-use crate::database::server_changed;
+use crate::backend::database::server_changed;
 use crate::diagnosis::causes;
 use crate::failure::{Cause, Reason};
 use std::fmt::Display;

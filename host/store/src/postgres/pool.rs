@@ -6,7 +6,7 @@ use super::connection::{Connection, Parameters};
 use super::error::Error;
 use super::primary::{self, Connected, Primary, STARTED};
 use super::settings::Settings;
-use crate::database::Server;
+use crate::backend::database::Server;
 use headwater_env::Env;
 use parking_lot::Mutex;
 use std::sync::Arc;

@@ -7,7 +7,7 @@ use super::connection::Connection;
 use super::error::Error;
 use super::settings::Settings;
 use super::warnings::Warnings;
-use crate::database::Server;
+use crate::backend::database::Server;
 use headwater_env::Env;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};

@@ -6,7 +6,7 @@ use super::pool::{Lane, Pool};
 use super::primary::STARTED;
 use super::settings::Settings;
 use super::vacuum::Vacuum;
-use crate::database::Server;
+use crate::backend::database::Server;
 use bytes::{Bytes, BytesMut};
 use headwater_env::Env;
 use object_store::PutPayload;

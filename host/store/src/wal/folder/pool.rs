@@ -4,7 +4,7 @@
 //! The lock is never held during I/O.
 
 use super::{SEGMENT, SPARE, name};
-use crate::free_space::check_free_space;
+use crate::backend::free_space::check_free_space;
 use headwater_env::{DiskFile, Folder};
 use headwater_metadata::WalSeq;
 use parking_lot::Mutex;

@@ -3,8 +3,8 @@
 //! A put returns after the file and its directory entry are synced, and fsync failures are distinguished from
 //! other errors. Other operations delegate to `object_store`'s local store.
 
-use crate::folders::Folders;
-use crate::free_space::MAX_RESERVE_USE;
+use crate::backend::folders::Folders;
+use crate::backend::free_space::MAX_RESERVE_USE;
 use crate::layout;
 use crate::store::PinnedClusterId;
 use async_trait::async_trait;

@@ -1,10 +1,15 @@
 //! What is behind a store, and the behaviour that depends on it.
 
+pub(crate) mod database;
+pub(crate) mod folders;
+pub(crate) mod free_space;
+pub(crate) mod local;
+
+use crate::backend::database::Database;
+use crate::backend::local::LocalFiles;
 use crate::bucket::{Provider, azure, google};
-use crate::database::Database;
 use crate::diagnosis::{self, causes, describe_for};
 use crate::failure::{Cause, Reason};
-use crate::local::LocalFiles;
 use crate::postgres;
 use crate::storage_class;
 use crate::store::Kind;

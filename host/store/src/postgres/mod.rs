@@ -25,7 +25,7 @@ pub(crate) use error::NETWORK_REMEDY;
 pub(crate) use url::check_no_secrets;
 pub use url::{is_url, url_of_keywords};
 
-use crate::database::{Database, Server};
+use crate::backend::database::{Database, Server};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};

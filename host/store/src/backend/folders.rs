@@ -5,7 +5,7 @@
 //! implicitly, and directories are created only through an open handle to a root that contains the cluster
 //! id.
 
-use crate::free_space::check_free_space;
+use crate::backend::free_space::check_free_space;
 use crate::layout;
 use crate::store::PinnedClusterId;
 use bytes::Bytes;
