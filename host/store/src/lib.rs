@@ -27,25 +27,19 @@ pub mod collect;
 pub mod compact;
 mod compat;
 mod counters;
-mod create;
 mod diagnosis;
 mod failure;
 mod generation;
 mod header;
 mod health;
-mod hedge;
 mod id_object;
 mod identity;
 mod invariant;
 pub mod layout;
-mod listing;
-mod loss;
 mod memory;
 pub mod object;
-mod objects;
 mod postgres;
 mod race;
-mod read;
 pub mod recover;
 #[doc(hidden)]
 pub mod redact;
@@ -56,7 +50,6 @@ pub mod store;
 mod stores;
 pub mod tail;
 pub mod testing;
-mod throttle;
 mod version;
 mod versioning;
 pub mod wal;
@@ -83,11 +76,11 @@ pub mod internal {
     pub use crate::health::time_write;
     pub use crate::id_object::{IdObject, resembles_id};
     pub use crate::invariant::AbortOnPanic;
-    pub use crate::listing::Listing;
     pub use crate::postgres::fuzz::{
         connection_string as fuzz_postgres_url, password_file as fuzz_password_file,
     };
     pub use crate::postgres::{is_url as is_postgres_url, url_of_keywords as postgres_url_of_keywords};
+    pub use crate::request::listing::Listing;
     pub use crate::stores::{StoreOpener, Stores};
     pub use crate::wal::erase::{CutError, cut_wal, is_wal_erased};
     pub use crate::wal::pacer::Pacer;

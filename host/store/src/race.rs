@@ -5,7 +5,7 @@
 
 use crate::backend::Backend;
 use crate::failure::{Failure, Reason};
-use crate::hedge::stall_timeout;
+use crate::request::hedge::stall_timeout;
 use crate::request::request_timeout;
 use crate::stats::Method;
 use crate::{Store, StoreError, layout};

@@ -6,7 +6,7 @@
 
 use crate::backend::Backend;
 use crate::failure::{Cause, Reason};
-use crate::hedge::{Hedged, ResendIf};
+use crate::request::hedge::{Hedged, ResendIf};
 use crate::request::request_timeout;
 use crate::stats::Method;
 use crate::{Store, StoreError};

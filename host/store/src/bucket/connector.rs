@@ -1,6 +1,6 @@
 //! The HTTP client of every bucket. It observes the response headers that the library does not expose.
 
-use crate::throttle::Throttle;
+use crate::request::throttle::Throttle;
 use crate::versioning::DeleteMarker;
 use async_trait::async_trait;
 use http::header::RETRY_AFTER;

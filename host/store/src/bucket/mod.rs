@@ -10,7 +10,7 @@ mod settings;
 pub(crate) use credentials::Refresher;
 pub(crate) use s3::{PROFILE_REMEDY, is_express};
 
-use crate::throttle::Throttle;
+use crate::request::throttle::Throttle;
 use connector::Connector;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;

@@ -4,8 +4,8 @@
 //! starts with an empty group and always keeps its *anchor*, the last group below its trim point.
 
 use super::{folder, format};
-use crate::create::Created;
 use crate::header::Version;
+use crate::request::create::Created;
 use crate::{Store, StoreError, layout};
 use headwater_metadata::{Session, WalFormat, WalSeq, WalServer};
 use std::ops::Range;

@@ -9,9 +9,9 @@
 
 use super::scan::{Contents, Scan, Slot};
 use super::{Record, folder, format};
-use crate::create::Created;
 use crate::header::check_version;
 use crate::layout;
+use crate::request::create::Created;
 use crate::{Kind, Store, StoreError};
 use headwater_env::fail_point;
 use headwater_metadata::{Session, WalFormat, WalSeq};

@@ -6,8 +6,8 @@
 use crate::Store;
 use crate::failure::{Cause, Failure};
 use crate::header::Header;
-use crate::hedge::{Hedged, ResendIf, stall_timeout};
 use crate::layout;
+use crate::request::hedge::{Hedged, ResendIf, stall_timeout};
 use crate::request::request_timeout;
 use crate::stats::Method;
 use bytes::Bytes;

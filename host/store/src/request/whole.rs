@@ -1,7 +1,7 @@
 //! Whole-object requests with bounded retries, for crates that own a prefix of the store.
 
-use crate::create::Created;
 use crate::failure::{Failure, Reason};
+use crate::request::create::Created;
 use crate::stats::Method;
 use crate::{Store, StoreError};
 use bytes::Bytes;

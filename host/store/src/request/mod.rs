@@ -1,5 +1,13 @@
 //! What all store requests share: timeouts, error classification and retries. Also deletes.
 
+pub(crate) mod create;
+pub(crate) mod hedge;
+pub(crate) mod listing;
+pub(crate) mod loss;
+pub(crate) mod read;
+pub(crate) mod throttle;
+pub(crate) mod whole;
+
 use crate::backend::Backend;
 use crate::backend::local::SyncError;
 use crate::failure::{Cause, Failure, Reason};

@@ -4,7 +4,7 @@ use crate::Store;
 use crate::backend::Backend;
 use crate::bucket::Provider;
 use crate::failure::Failure;
-use crate::hedge::{Hedged, MAX_BYTES, Received, ResendIf};
+use crate::request::hedge::{Hedged, MAX_BYTES, Received, ResendIf};
 use crate::request::request_timeout;
 use crate::stats::Method;
 use bytes::Bytes;
