@@ -2,9 +2,9 @@
 //!
 //! Deletion is rate-limited so that reads and appends take priority.
 
-use crate::failure::Failure;
+use crate::error::failure::Failure;
 use crate::layout;
-use crate::stats::Method;
+use crate::metrics::stats::Method;
 use crate::{Store, StoreError};
 use headwater_metadata::{Epoch, NodeId, ObjectKey, Session};
 use object_store::path::Path;

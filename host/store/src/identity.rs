@@ -1,6 +1,6 @@
 //! Requests with which a node finds out whether it uses the right store. See `docs/design/store-identity.md`.
 
-use crate::failure::Cause;
+use crate::error::failure::Cause;
 use crate::wal::folder;
 use crate::{Store, StoreError, layout};
 use bytes::Bytes;

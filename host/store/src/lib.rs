@@ -26,17 +26,15 @@ mod checksum;
 pub mod collect;
 pub mod compact;
 mod compat;
-mod counters;
-mod diagnosis;
-mod failure;
+mod error;
 mod generation;
 mod header;
-mod health;
 mod id_object;
 mod identity;
 mod invariant;
 pub mod layout;
 mod memory;
+mod metrics;
 pub mod object;
 mod postgres;
 mod race;
@@ -44,8 +42,6 @@ pub mod recover;
 #[doc(hidden)]
 pub mod redact;
 mod request;
-mod stats;
-mod storage_class;
 pub mod store;
 mod stores;
 pub mod tail;
@@ -55,15 +51,15 @@ mod versioning;
 pub mod wal;
 mod watermark;
 
-pub use counters::{CounterSnapshot, Counters};
 #[doc(hidden)]
 pub use generation::Generation;
 #[doc(hidden)]
-pub use health::StoreCondition;
-#[doc(hidden)]
 pub use memory::MemoryBudget;
+pub use metrics::counters::{CounterSnapshot, Counters};
 #[doc(hidden)]
-pub use stats::RequestStats;
+pub use metrics::health::StoreCondition;
+#[doc(hidden)]
+pub use metrics::stats::RequestStats;
 pub use store::{Kind, Store, StoreError};
 pub use wal::{Permit, Record, Sink, Ticket, Wal, WalError, WalOptions};
 
@@ -73,9 +69,9 @@ pub mod internal {
     pub use crate::backend::database::{Database, Server, server_changed};
     pub use crate::budget::Budget;
     pub use crate::checksum::crc32c_append;
-    pub use crate::health::time_write;
     pub use crate::id_object::{IdObject, resembles_id};
     pub use crate::invariant::AbortOnPanic;
+    pub use crate::metrics::health::time_write;
     pub use crate::postgres::fuzz::{
         connection_string as fuzz_postgres_url, password_file as fuzz_password_file,
     };

@@ -4,10 +4,10 @@
 //! an owner and its successor both create the same WAL object. A race can reveal that, but not rule it out.
 
 use crate::backend::Backend;
-use crate::failure::{Failure, Reason};
+use crate::error::failure::{Failure, Reason};
+use crate::metrics::stats::Method;
 use crate::request::hedge::stall_timeout;
 use crate::request::request_timeout;
-use crate::stats::Method;
 use crate::{Store, StoreError, layout};
 use bytes::Bytes;
 use futures_util::future::join_all;

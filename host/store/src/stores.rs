@@ -3,7 +3,7 @@
 //! A WAL store keeps its own random id where a main store keeps the cluster id. Every check of that id, such as
 //! before a loss is confirmed, therefore also tells two WAL stores of one cluster apart.
 
-use crate::failure::{Cause, Reason};
+use crate::error::failure::{Cause, Reason};
 use crate::store::parse_cluster;
 use crate::{Store, StoreError, layout};
 use headwater_env::BoxFuture;

@@ -2,8 +2,8 @@
 
 use crate::Store;
 use crate::backend::Backend;
-use crate::diagnosis::causes;
-use crate::health::TestObject;
+use crate::error::diagnosis::causes;
+use crate::metrics::health::TestObject;
 use headwater_env::count;
 use http::HeaderMap;
 use object_store::path::Path;

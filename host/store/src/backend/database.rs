@@ -5,10 +5,10 @@
 //! `docs/design/postgres.md`.
 
 use crate::backend::Backend;
-use crate::failure::{Cause, Reason};
+use crate::error::failure::{Cause, Reason};
+use crate::metrics::stats::Method;
 use crate::request::hedge::{Hedged, ResendIf};
 use crate::request::request_timeout;
-use crate::stats::Method;
 use crate::{Store, StoreError};
 use async_trait::async_trait;
 use headwater_env::count;

@@ -2,7 +2,7 @@
 
 use super::settings::{Variable, check_url, client_options, variables};
 use super::{Connector, Provider, Refresher, Settings, no_retries};
-use crate::diagnosis::{Remedies, describe_for};
+use crate::error::diagnosis::{Remedies, describe_for};
 use object_store::azure::{AzureConfigKey as Key, MicrosoftAzureBuilder};
 use object_store::{ClientConfigKey, ObjectStore};
 use std::sync::Arc;

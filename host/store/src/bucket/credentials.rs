@@ -4,7 +4,7 @@
 //! failure. It does not reveal the expiry, so the store decides when kept credentials are too old.
 
 use super::Provider;
-use crate::diagnosis::describe_for;
+use crate::error::diagnosis::describe_for;
 use async_trait::async_trait;
 use futures_util::future::{BoxFuture, FutureExt, Shared};
 use headwater_env::{Env, Outage};

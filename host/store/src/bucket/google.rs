@@ -2,7 +2,7 @@
 
 use super::settings::{Variable, client_options, variables};
 use super::{Connector, Provider, Refresher, Settings, no_retries};
-use crate::diagnosis::{Remedies, describe_for};
+use crate::error::diagnosis::{Remedies, describe_for};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey as Key};
 use object_store::{ClientConfigKey, ObjectStore};
 use std::sync::Arc;

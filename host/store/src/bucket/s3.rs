@@ -8,7 +8,7 @@ pub(crate) use express::is_express;
 pub(crate) use settings::PROFILE_REMEDY;
 
 use super::{Connector, Refresher, Settings, no_retries};
-use crate::diagnosis::describe;
+use crate::error::diagnosis::describe;
 use object_store::ObjectStore;
 use std::sync::Arc;
 

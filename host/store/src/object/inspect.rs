@@ -2,7 +2,7 @@
 
 use super::format::{BLOCK_SIZE, BODY_OFFSET, Index};
 use crate::checksum::crc32c;
-use crate::failure::Cause;
+use crate::error::failure::Cause;
 use crate::header::check_version;
 use crate::{Store, StoreError, layout};
 use bytes::Bytes;

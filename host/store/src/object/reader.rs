@@ -3,10 +3,10 @@
 use super::format::{self, BLOCK_SIZE, BODY_OFFSET, Index};
 use crate::Store;
 use crate::checksum::crc32c;
-use crate::failure::{Cause, Failure};
+use crate::error::failure::{Cause, Failure};
 use crate::header;
 use crate::layout;
-use crate::stats::Method;
+use crate::metrics::stats::Method;
 use crate::version::UnsupportedVersion;
 use bytes::Bytes;
 use futures_util::FutureExt;

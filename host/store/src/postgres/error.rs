@@ -1,8 +1,8 @@
 //! Classifies a failure of PostgreSQL, PgBouncer or the connection, and finds its remedy.
 
 use crate::backend::database::server_changed;
-use crate::diagnosis::causes;
-use crate::failure::{Cause, Reason};
+use crate::error::diagnosis::causes;
+use crate::error::failure::{Cause, Reason};
 use std::fmt::Display;
 use tokio_postgres::error::SqlState;
 

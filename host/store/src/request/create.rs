@@ -4,12 +4,12 @@
 //! attempt or from a copy of this one.
 
 use crate::Store;
-use crate::failure::{Cause, Failure};
+use crate::error::failure::{Cause, Failure};
 use crate::header::Header;
 use crate::layout;
+use crate::metrics::stats::Method;
 use crate::request::hedge::{Hedged, ResendIf, stall_timeout};
 use crate::request::request_timeout;
-use crate::stats::Method;
 use bytes::Bytes;
 use headwater_env::{BoxFuture, add, count};
 use object_store::path::Path;

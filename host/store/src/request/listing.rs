@@ -2,8 +2,8 @@
 //!
 //! Timeouts and retries apply to each page, so a listing of any length succeeds as long as it makes progress.
 
-use crate::failure::{Failure, Reason};
-use crate::stats::Method;
+use crate::error::failure::{Failure, Reason};
+use crate::metrics::stats::Method;
 use crate::{Store, StoreError};
 use futures_util::stream::{BoxStream, ReadyChunks, StreamExt};
 use headwater_env::add;

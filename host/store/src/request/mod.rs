@@ -10,9 +10,9 @@ pub(crate) mod whole;
 
 use crate::backend::Backend;
 use crate::backend::local::SyncError;
-use crate::failure::{Cause, Failure, Reason};
-use crate::stats::Method;
-use crate::storage_class;
+use crate::error::failure::{Cause, Failure, Reason};
+use crate::error::storage_class;
+use crate::metrics::stats::Method;
 use crate::store::Store;
 use futures_util::StreamExt;
 use headwater_env::{Backoff, add};

@@ -3,10 +3,10 @@
 use crate::Store;
 use crate::backend::Backend;
 use crate::bucket::Provider;
-use crate::failure::Failure;
+use crate::error::failure::Failure;
+use crate::metrics::stats::Method;
 use crate::request::hedge::{Hedged, MAX_BYTES, Received, ResendIf};
 use crate::request::request_timeout;
-use crate::stats::Method;
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt};
 use headwater_env::{BoxFuture, add, count};

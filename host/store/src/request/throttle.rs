@@ -3,7 +3,7 @@
 //! While many reads and writes fail, there are no hedges and deletion slows down. While all of them fail and the store
 //! asks for a pause with `Retry-After`, only probes are sent. A few failures change nothing.
 
-use crate::stats::Method;
+use crate::metrics::stats::Method;
 use headwater_env::Env;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};

@@ -1,8 +1,8 @@
 //! Whole-object requests with bounded retries, for crates that own a prefix of the store.
 
-use crate::failure::{Failure, Reason};
+use crate::error::failure::{Failure, Reason};
+use crate::metrics::stats::Method;
 use crate::request::create::Created;
-use crate::stats::Method;
 use crate::{Store, StoreError};
 use bytes::Bytes;
 use headwater_env::add;

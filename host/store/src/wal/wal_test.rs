@@ -245,7 +245,7 @@ async fn unreachable_bucket_is_not_treated_as_slow() {
         gate.open();
     });
     assert!(created.is_err(), "{created:?}");
-    assert_eq!(store.slow_after(crate::stats::Method::Put, 1), None);
+    assert_eq!(store.slow_after(crate::metrics::stats::Method::Put, 1), None);
 }
 
 /// Each put takes three seconds and completes even if the sender gives up.

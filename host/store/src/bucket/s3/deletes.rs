@@ -1,6 +1,6 @@
 //! Falls back to single deletes on stores without `DeleteObjects`.
 
-use crate::diagnosis::describe;
+use crate::error::diagnosis::describe;
 use async_trait::async_trait;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use object_store::aws::AmazonS3;

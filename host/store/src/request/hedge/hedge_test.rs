@@ -1,8 +1,8 @@
 //! Copies of slow requests, and what happens when they arrive late.
 
 use crate::internal::{cut_wal, is_wal_erased};
+use crate::metrics::stats::Method;
 use crate::recover::{delete_log, replay};
-use crate::stats::Method;
 use crate::testing::{Fault, Faults, Gate, Op};
 use crate::wal::seal::seal;
 use crate::{Kind, Record, Store, Wal, WalError, WalOptions, layout};

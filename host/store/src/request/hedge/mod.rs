@@ -8,7 +8,7 @@ mod hedge_test;
 mod latencies;
 
 use crate::Store;
-use crate::stats::Method;
+use crate::metrics::stats::Method;
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use headwater_env::{BoxFuture, count};

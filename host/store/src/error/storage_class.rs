@@ -4,8 +4,8 @@
 //! latter as an object that already exists.
 
 use crate::Store;
-use crate::diagnosis::{causes, xml_element};
-use crate::failure::{Cause, Failure, Reason};
+use crate::error::diagnosis::{causes, xml_element};
+use crate::error::failure::{Cause, Failure, Reason};
 use bytes::Bytes;
 use object_store::Error;
 use object_store::path::Path;

@@ -2,9 +2,9 @@
 //!
 //! The result is reported, and restarts close timers. Nothing here delays a request. The test write also serves the store monitor.
 
-use crate::failure::{Cause, Reason};
+use crate::error::failure::{Cause, Reason};
+use crate::metrics::stats::Method;
 use crate::request::hedge::{Hedged, ResendIf};
-use crate::stats::Method;
 use crate::{Store, layout};
 use headwater_env::{BoxFuture, count};
 use object_store::path::Path;

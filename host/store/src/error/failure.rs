@@ -1,7 +1,7 @@
 //! Why a request failed. Callers decide by the [`Cause`]; the message is only for people.
 
 use crate::StoreError;
-use crate::diagnosis::causes;
+use crate::error::diagnosis::causes;
 use std::error::Error;
 use std::{fmt, io};
 

@@ -1,7 +1,7 @@
-//! Measures store requests and WAL flushes, for metrics and for [`health`](crate::health).
+//! Measures store requests and WAL flushes, for metrics and for [`health`](crate::metrics::health).
 
 use crate::Store;
-use crate::health::{Activity, Health};
+use crate::metrics::health::{Activity, Health};
 use crate::request::is_missing_object;
 use headwater_env::{Histogram, HistogramSnapshot, count};
 use object_store::Error;
