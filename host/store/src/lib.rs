@@ -20,15 +20,13 @@
 
 mod backend;
 mod bucket;
-mod budget;
 pub mod cache;
-mod checksum;
 pub mod collect;
 pub mod compact;
 mod compat;
 mod error;
+mod format;
 mod generation;
-mod header;
 mod id_object;
 mod identity;
 mod invariant;
@@ -46,7 +44,6 @@ pub mod store;
 mod stores;
 pub mod tail;
 pub mod testing;
-mod version;
 mod versioning;
 pub mod wal;
 mod watermark;
@@ -67,10 +64,10 @@ pub use wal::{Permit, Record, Sink, Ticket, Wal, WalError, WalOptions};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::backend::database::{Database, Server, server_changed};
-    pub use crate::budget::Budget;
-    pub use crate::checksum::crc32c_append;
+    pub use crate::format::checksum::crc32c_append;
     pub use crate::id_object::{IdObject, resembles_id};
     pub use crate::invariant::AbortOnPanic;
+    pub use crate::memory::budget::Budget;
     pub use crate::metrics::health::time_write;
     pub use crate::postgres::fuzz::{
         connection_string as fuzz_postgres_url, password_file as fuzz_password_file,

@@ -3,7 +3,7 @@
 //! A failover recovers and reopens many streams at once, and their checkpoints are adjacent in a few objects.
 
 use super::{ReadError, read_checkpoint};
-use crate::checksum::crc32c;
+use crate::format::checksum::crc32c;
 use crate::{Store, layout};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, Shared, WeakShared};

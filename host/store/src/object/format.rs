@@ -3,9 +3,9 @@
 //! An object holds a header, the runs, the checkpoints, an index, and a short trailer that locates the index.
 //! The index has a checksum per block, so any range read can tell zeroed blocks from data.
 
-use crate::checksum::{crc32c, crc32c_append};
-use crate::header::{self, u32_at};
-use crate::version::UnsupportedVersion;
+use crate::format::checksum::{crc32c, crc32c_append};
+use crate::format::header::{self, u32_at};
+use crate::format::version::UnsupportedVersion;
 use bytes::{BufMut, Bytes, BytesMut};
 use headwater_metadata::{Checkpoint, ObjectKey, Position, Run, StreamEpoch, StreamId};
 use serde::{Deserialize, Serialize};

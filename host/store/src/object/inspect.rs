@@ -1,9 +1,9 @@
 //! Reads a whole data object and checks the parts of it that the metadata references.
 
 use super::format::{BLOCK_SIZE, BODY_OFFSET, Index};
-use crate::checksum::crc32c;
 use crate::error::failure::Cause;
-use crate::header::check_version;
+use crate::format::checksum::crc32c;
+use crate::format::header::check_version;
 use crate::{Store, StoreError, layout};
 use bytes::Bytes;
 use headwater_metadata::{ObjectKey, Piece};

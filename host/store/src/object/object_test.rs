@@ -332,8 +332,8 @@ fn assert_unsupported<T>(result: Result<T, ReadError>, object: &Object) {
 async fn unsupported_object_version_is_not_loss() {
     let (store, _, _) = stores();
     let object = put_changed(&store, |mut bytes| {
-        bytes[crate::header::LEN..].fill(0xa5);
-        crate::header::with_next_version(bytes)
+        bytes[crate::format::header::LEN..].fill(0xa5);
+        crate::format::header::with_next_version(bytes)
     })
     .await;
     let (run, checkpoint) = object.runs[0].run.zip(object.runs[0].checkpoint).expect("both were written");

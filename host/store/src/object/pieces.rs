@@ -1,8 +1,8 @@
 //! Reads many runs and checkpoints, with one request for neighbours in an object.
 
 use super::reader::{ReadError, diagnose, get, unavailable};
-use crate::checksum::crc32c;
 use crate::compact::AT_ONCE;
+use crate::format::checksum::crc32c;
 use crate::{Kind, Store};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};

@@ -2,12 +2,12 @@
 
 use super::format::{self, BLOCK_SIZE, BODY_OFFSET, Index};
 use crate::Store;
-use crate::checksum::crc32c;
 use crate::error::failure::{Cause, Failure};
-use crate::header;
+use crate::format::checksum::crc32c;
+use crate::format::header;
+use crate::format::version::UnsupportedVersion;
 use crate::layout;
 use crate::metrics::stats::Method;
-use crate::version::UnsupportedVersion;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::stream::{self, BoxStream, StreamExt};

@@ -3,8 +3,8 @@
 use super::format::{self, BODY_OFFSET, Entry, Index};
 use super::times::{self, Times};
 use crate::Store;
-use crate::checksum::{crc32c, crc32c_append};
-use crate::header::{self, Header, Kind};
+use crate::format::checksum::{crc32c, crc32c_append};
+use crate::format::header::{self, Header, Kind};
 use crate::layout;
 use crate::request::create::Created;
 use bytes::Bytes;

@@ -5,7 +5,7 @@
 
 use crate::Store;
 use crate::error::failure::{Cause, Failure};
-use crate::header::Header;
+use crate::format::header::Header;
 use crate::layout;
 use crate::metrics::stats::Method;
 use crate::request::hedge::{Hedged, ResendIf, stall_timeout};

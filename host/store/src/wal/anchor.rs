@@ -4,7 +4,7 @@
 //! starts with an empty group and always keeps its *anchor*, the last group below its trim point.
 
 use super::{folder, format};
-use crate::header::Version;
+use crate::format::header::Version;
 use crate::request::create::Created;
 use crate::{Store, StoreError, layout};
 use headwater_metadata::{Session, WalFormat, WalSeq, WalServer};

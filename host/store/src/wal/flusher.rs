@@ -12,7 +12,7 @@ use super::pacer::Pacer;
 use super::queue::QueuedRecord;
 use super::writer::{Durable, Permit, Responder, Shared};
 use super::{Extent, Record, WalError};
-use crate::budget::SMALL;
+use crate::memory::budget::SMALL;
 use headwater_env::serial::WaitMode;
 use headwater_env::{BoxFuture, add, fail_point, raise};
 use headwater_metadata::WalSeq;

@@ -5,9 +5,9 @@
 //! index, so stale bytes cannot pass as a record.
 
 use super::{Extent, Record};
-use crate::checksum::{crc32c, crc32c_append};
-use crate::header::{self, Header, Kind, Version, u32_at, u64_at};
-use crate::version::UnsupportedVersion;
+use crate::format::checksum::{crc32c, crc32c_append};
+use crate::format::header::{self, Header, Kind, Version, u32_at, u64_at};
+use crate::format::version::UnsupportedVersion;
 use bytes::{BufMut, Bytes, BytesMut};
 use headwater_metadata::{Epoch, NodeId, Position, Session, StreamEpoch, StreamId, WalSeq};
 

@@ -3,7 +3,7 @@
 use super::folder;
 use super::format;
 use super::seal::SealedLog;
-use crate::header::check_version;
+use crate::format::header::check_version;
 use crate::{Store, StoreError, layout};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use headwater_metadata::{Session, WalFormat, WalSeq};

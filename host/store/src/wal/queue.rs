@@ -4,7 +4,7 @@
 
 use super::Record;
 use super::writer::{Permit, Responder};
-use crate::budget::SMALL;
+use crate::memory::budget::SMALL;
 use headwater_metadata::StreamId;
 use std::collections::{BTreeMap, VecDeque};
 

@@ -2,7 +2,7 @@
 
 use super::Record;
 use super::format::{self, Decoded};
-use crate::header::check_version;
+use crate::format::header::check_version;
 use crate::{Store, StoreError, layout};
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use headwater_env::BoxFuture;

@@ -9,7 +9,7 @@
 
 use super::scan::{Contents, Scan, Slot};
 use super::{Record, folder, format};
-use crate::header::check_version;
+use crate::format::header::check_version;
 use crate::layout;
 use crate::request::create::Created;
 use crate::{Kind, Store, StoreError};

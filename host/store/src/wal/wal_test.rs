@@ -719,7 +719,7 @@ async fn dropping_the_handle_stops_the_wal() {
 
 async fn put_next_version(store: &Store) {
     let object = format::encode(N1, NONCE, WalSeq(0), WalSeq(0), None, &[record(1, 0, "x")]).concat();
-    let object = crate::header::with_next_version(object);
+    let object = crate::format::header::with_next_version(object);
     store.objects().put(&layout::wal(N1, WalSeq(0)), object.into()).await.expect("stored");
 }
 

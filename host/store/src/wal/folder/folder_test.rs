@@ -553,7 +553,7 @@ async fn records_are_grouped_during_a_flush() {
 
 fn next_version_group(nonce: u128, seq: u64) -> Vec<u8> {
     let group = crate::wal::format::encode(N1, nonce, WalSeq(seq), WalSeq(seq), None, &[record(seq, 10)]);
-    crate::header::with_next_version(group.concat())
+    crate::format::header::with_next_version(group.concat())
 }
 
 #[tokio::test]

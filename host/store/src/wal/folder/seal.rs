@@ -5,9 +5,9 @@
 
 use super::read::{self, is_unreadable};
 use super::{END, parse_name};
+use crate::format::version::UnsupportedVersion;
 use crate::layout;
 use crate::store::{Store, StoreError};
-use crate::version::UnsupportedVersion;
 use bytes::Bytes;
 use headwater_env::{Disk, Folder, fail_point_blocking};
 use headwater_metadata::{Session, WalSeq};

@@ -4,8 +4,8 @@
 //! than those it will hold.
 
 use super::ALIGN;
-use crate::header::{self, Header, Kind};
-use crate::version::UnsupportedVersion;
+use crate::format::header::{self, Header, Kind};
+use crate::format::version::UnsupportedVersion;
 use crate::wal::format::{self, Damage, Decoded};
 use bytes::Bytes;
 use headwater_metadata::{Session, WalSeq};

@@ -3,6 +3,8 @@
 //! The shares add up to at most three quarters of the limit. The rest is for the executable, the metadata,
 //! the Raft log and the allocator.
 
+pub(crate) mod budget;
+
 const MIB: u64 = 1 << 20;
 
 /// Without a limit, shares are sized as for this one. Queues stop growing here, because a longer queue only

@@ -1,7 +1,7 @@
 //! The versioned, checksummed header of WAL and data objects: writer, sequence number and body digest.
 
-use crate::checksum::crc32c;
-use crate::version::UnsupportedVersion;
+use crate::format::checksum::crc32c;
+use crate::format::version::UnsupportedVersion;
 use bytes::Bytes;
 use headwater_metadata::{Epoch, NodeId, Session};
 use sha2::{Digest, Sha256};
