@@ -26,30 +26,21 @@ pub mod compact;
 mod compat;
 mod error;
 mod format;
-mod generation;
-mod id_object;
-mod identity;
 mod invariant;
 pub mod layout;
 mod memory;
 mod metrics;
 pub mod object;
 mod postgres;
-mod race;
 pub mod recover;
 #[doc(hidden)]
 pub mod redact;
 mod request;
 pub mod store;
-mod stores;
 pub mod tail;
 pub mod testing;
-mod versioning;
 pub mod wal;
-mod watermark;
 
-#[doc(hidden)]
-pub use generation::Generation;
 #[doc(hidden)]
 pub use memory::MemoryBudget;
 pub use metrics::counters::{CounterSnapshot, Counters};
@@ -57,6 +48,8 @@ pub use metrics::counters::{CounterSnapshot, Counters};
 pub use metrics::health::StoreCondition;
 #[doc(hidden)]
 pub use metrics::stats::RequestStats;
+#[doc(hidden)]
+pub use store::generation::Generation;
 pub use store::{Kind, Store, StoreError};
 pub use wal::{Permit, Record, Sink, Ticket, Wal, WalError, WalOptions};
 
@@ -65,7 +58,6 @@ pub use wal::{Permit, Record, Sink, Ticket, Wal, WalError, WalOptions};
 pub mod internal {
     pub use crate::backend::database::{Database, Server, server_changed};
     pub use crate::format::checksum::crc32c_append;
-    pub use crate::id_object::{IdObject, resembles_id};
     pub use crate::invariant::AbortOnPanic;
     pub use crate::memory::budget::Budget;
     pub use crate::metrics::health::time_write;
@@ -74,7 +66,8 @@ pub mod internal {
     };
     pub use crate::postgres::{is_url as is_postgres_url, url_of_keywords as postgres_url_of_keywords};
     pub use crate::request::listing::Listing;
-    pub use crate::stores::{StoreOpener, Stores};
+    pub use crate::store::id_object::{IdObject, resembles_id};
+    pub use crate::store::set::{StoreOpener, Stores};
     pub use crate::wal::erase::{CutError, cut_wal, is_wal_erased};
     pub use crate::wal::pacer::Pacer;
     pub use crate::wal::writer::{TrimmedGroups, is_wal_idle, look_for_seal, wal_started};

@@ -1,7 +1,7 @@
 //! The HTTP client of every bucket. It observes the response headers that the library does not expose.
 
 use crate::request::throttle::Throttle;
-use crate::versioning::DeleteMarker;
+use crate::store::versioning::DeleteMarker;
 use async_trait::async_trait;
 use http::header::RETRY_AFTER;
 use http::{Method, StatusCode};

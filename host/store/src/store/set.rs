@@ -208,5 +208,5 @@ fn cannot_open(url: &str, reason: impl Into<Reason>) -> StoreError {
 }
 
 #[cfg(test)]
-#[path = "stores_test.rs"]
+#[path = "set_test.rs"]
 mod tests;

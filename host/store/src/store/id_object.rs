@@ -1,7 +1,7 @@
 //! Checks and repairs the objects that hold an id. They have no checksum, so a flipped bit can yield another valid id.
 
 use crate::store::parse_cluster;
-use crate::stores::Stores;
+use crate::store::set::Stores;
 use crate::{Generation, Kind, Store, StoreError, layout};
 use bytes::Bytes;
 use object_store::path::Path;

@@ -1,5 +1,13 @@
 //! Opens and probes a store, and manages its cluster-wide objects: the cluster id and peer addresses.
 
+pub(crate) mod generation;
+pub(crate) mod id_object;
+pub(crate) mod identity;
+pub(crate) mod race;
+pub(crate) mod set;
+pub(crate) mod versioning;
+pub(crate) mod watermark;
+
 use crate::backend::Backend;
 use crate::backend::database::{Database, Server};
 use crate::backend::folders::Folders;
@@ -17,7 +25,7 @@ use crate::request::create::Created;
 use crate::request::hedge::Hedging;
 use crate::request::request_timeout;
 use crate::request::throttle::Throttle;
-use crate::watermark::Watermarks;
+use crate::store::watermark::Watermarks;
 use bytes::Bytes;
 use headwater_env::{BoxFuture, Env, Folder, Outage};
 use headwater_metadata::{NodeId, Session, WalFormat};
