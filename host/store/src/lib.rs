@@ -3,20 +3,21 @@
 //! All records live here, so transferring a stream moves no data. This crate is independent of HTTP and the
 //! metadata log. Checkpoints and record `meta` are opaque to it.
 //!
-//! - `store`, `race`, `versioning`, `layout`, `generation`, `identity`: opening and probing a store, and its keys
-//! - `backend`: what depends on the type of store
+//! - `store`: opening and probing a store, its identity, and the set of stores that a process uses
+//! - `layout`: every object key
+//! - `backend`: what depends on the type of store, and file stores
 //! - `bucket`, `redact`: the clients of S3, Azure and Google Cloud Storage, and credentials in URLs
-//! - `database`, `postgres`: a table in PostgreSQL as an object store
-//! - `create`, `read`, `listing`, `objects`: requests
-//! - `request`, `hedge`, `throttle`, `loss`, `failure`, `diagnosis`, `storage_class`: their timeouts, retries and errors
-//! - `counters`, `stats`, `health`: metrics, and whether the store is failing, full or slow
+//! - `postgres`: a table in PostgreSQL as an object store
+//! - `request`: creates, reads, listings and deletes, with their timeouts and retries
+//! - `error`: why a request failed, and the remedy
+//! - `metrics`: counters, and whether the store is failing, full or slow
+//! - `format`: headers, checksums and versions of stored objects
 //! - `wal`, `recover`: a session's WAL, its seal and its replay
-//! - `invariant`: assertions that end the process
-//! - `stores`: the main store together with separate stores for WALs
 //! - `object`: stream-major data objects
 //! - `tail`, `cache`: in-memory bytes
 //! - `memory`: the size of each cache and queue
-//! - `compact`, `collect`, `watermark`, `free_space`: space management
+//! - `compact`, `collect`: space management
+//! - `invariant`: assertions that end the process
 
 mod backend;
 mod bucket;
