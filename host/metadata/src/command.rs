@@ -7,7 +7,7 @@ use crate::access::{AccessCommand, MAX_TOKENS, TokenId};
 use crate::archive::ArchiveFloor;
 use crate::auto_rebalance::AutoRebalance;
 use crate::closing::{CloseOptions, CloseReasons, CommitExtension, Renewal};
-use crate::decision::{Cause, Config, Decision, DecisionExtension, Settings, Trigger};
+use crate::decision::{Config, Decision, DecisionExtension, PlacementCause, Settings, Trigger};
 use crate::defaults::Defaults;
 use crate::extension::is_default;
 use crate::model::*;
@@ -385,7 +385,7 @@ pub enum Command {
         /// The stream.
         stream: StreamId,
         /// The kind of request.
-        cause: Cause,
+        cause: PlacementCause,
     },
     /// Sets the defaults of the streams that are created from now on.
     SetDefaults {
@@ -524,9 +524,9 @@ impl Command {
 
     /// The stream and the cause, if this command leaves a placement to the policy.
     #[doc(hidden)]
-    pub fn as_place(&self) -> Option<(StreamId, Cause)> {
+    pub fn as_place(&self) -> Option<(StreamId, PlacementCause)> {
         match *self {
-            Command::Place { stream } => Some((stream, Cause::Unknown)),
+            Command::Place { stream } => Some((stream, PlacementCause::Unknown)),
             Command::PlaceFirst { stream, cause } => Some((stream, cause)),
             _ => None,
         }

@@ -2,7 +2,7 @@
 //!
 //! The result must be a pure function of the arguments. Only placement state depends on it.
 
-use crate::decision::{Cause, Config, GroupRequest, Inputs, PlaceRequest, Verdict};
+use crate::decision::{Config, GroupRequest, Inputs, PlaceRequest, PlacementCause, Verdict};
 use crate::model::{Digest, NodeId, Stream, StreamId};
 use crate::records::Reported;
 use crate::state::State;
@@ -127,7 +127,7 @@ pub trait Placement: Send + Sync {
         proposer: NodeId,
         candidates: &[Candidate],
         chosen: Chosen,
-        _cause: Cause,
+        _cause: PlacementCause,
     ) {
         self.placed(state, stream, proposer, candidates, chosen);
     }

@@ -86,9 +86,9 @@ fn convert(from: &Context) -> wit::Context {
     });
     wit::Context {
         cause: match from.cause {
-            decision::Cause::Unknown => wit::Cause::Unknown,
-            decision::Cause::Read => wit::Cause::Read,
-            decision::Cause::Write => wit::Cause::Write,
+            decision::PlacementCause::Unknown => wit::Cause::Unknown,
+            decision::PlacementCause::Read => wit::Cause::Read,
+            decision::PlacementCause::Write => wit::Cause::Write,
         },
         traffic: from.traffic.as_ref().map(traffic),
         group: from.group.as_ref().map(|group| wit::Group {

@@ -38,9 +38,9 @@ impl<'a> From<&PlaceRequest<'a>> for PlaceInput<'a> {
     }
 }
 
-/// The result and cost of a placement call.
+/// A policy's verdict, and the fuel that the call used.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PlaceResult {
+pub(crate) struct MeteredVerdict {
     /// `None` is a refusal or leaves the choice to the native rule.
     pub node: Option<NodeId>,
     pub refused: bool,
@@ -49,7 +49,7 @@ pub(crate) struct PlaceResult {
     pub fuel: u64,
 }
 
-impl PlaceResult {
+impl MeteredVerdict {
     pub(crate) fn verdict(&self) -> Verdict {
         match self.node {
             Some(node) => Verdict::Node(node, self.reason.clone()),
@@ -66,7 +66,11 @@ impl PlaceResult {
 }
 
 /// Calls the policy on a fresh instance.
-pub(crate) fn place(program: &Program, limits: Limits, input: PlaceInput<'_>) -> Result<PlaceResult, Fault> {
+pub(crate) fn place(
+    program: &Program,
+    limits: Limits,
+    input: PlaceInput<'_>,
+) -> Result<MeteredVerdict, Fault> {
     use v3::placement::Choice;
     let context = input.context.filter(|_| program.inputs().any());
     let fuel = limits.place_fuel(input.candidates.len() + context.map_or(0, context::size));
@@ -79,7 +83,7 @@ pub(crate) fn place(program: &Program, limits: Limits, input: PlaceInput<'_>) ->
     let instance = program.instantiate(&mut store)?;
     let result = run(&mut store, &instance);
     let v3::placement::Verdict { choice, reason } = check_call(&mut store, result)?;
-    Ok(PlaceResult {
+    Ok(MeteredVerdict {
         node: if let Choice::Node(node) = choice { Some(NodeId(node)) } else { None },
         refused: matches!(choice, Choice::Refuse),
         reason: reason[..reason.floor_char_boundary(MAX_REASON)].replace(char::is_control, " ").into(),
@@ -92,7 +96,7 @@ pub(crate) fn place_in_group(
     program: &Program,
     limits: Limits,
     input: PlaceInput<'_>,
-) -> Result<PlaceResult, Fault> {
+) -> Result<MeteredVerdict, Fault> {
     let group =
         input.context.and_then(|context| context.group.as_ref()).filter(|_| input.trigger.follows_group());
     if let Some(group) = group
@@ -101,7 +105,7 @@ pub(crate) fn place_in_group(
         let candidates = std::slice::from_ref(home);
         let check = place(program, limits, PlaceInput { candidates, trigger: Trigger::Check, ..input })?;
         if !check.refused {
-            return Ok(PlaceResult { node: Some(home.id), reason: group.reason().into(), ..check });
+            return Ok(MeteredVerdict { node: Some(home.id), reason: group.reason().into(), ..check });
         }
     }
     place(program, limits, input)

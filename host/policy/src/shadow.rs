@@ -110,7 +110,7 @@ struct Placed {
     state: View,
     stream: Arc<Stream>,
     node: NodeId,
-    cause: decision::Cause,
+    cause: decision::PlacementCause,
 }
 
 struct Routed {
@@ -167,7 +167,7 @@ impl Shadow {
         proposer: NodeId,
         stream: &Arc<Stream>,
         node: NodeId,
-        cause: decision::Cause,
+        cause: decision::PlacementCause,
     ) {
         if proposer != self.here {
             return;

@@ -13,7 +13,7 @@ use crate::context;
 use crate::counters::{Cause, Counters};
 use crate::engine::Limits;
 use crate::fault::Fault;
-use crate::placement::{self, PlaceInput, PlaceResult};
+use crate::placement::{self, MeteredVerdict, PlaceInput};
 use crate::program::{Linked, Program};
 use crate::routing::Pool;
 use headwater_metadata::decision::{Config, Context, Inputs, OnFailure, Trigger};
@@ -305,13 +305,13 @@ impl Trial {
         &self,
         subject: &Subject,
         candidates: &[Candidate],
-        result: Result<PlaceResult, Fault>,
+        result: Result<MeteredVerdict, Fault>,
     ) -> Result<Decided, ResourceError> {
         let (cause, refused, reason) = match result
             .and_then(|result| result.validate(candidates).map(|()| result))
         {
-            Ok(PlaceResult { node: None, refused: false, reason, .. }) => (Cause::NoAnswer, false, reason),
-            Ok(PlaceResult { node, refused, reason, .. }) => {
+            Ok(MeteredVerdict { node: None, refused: false, reason, .. }) => (Cause::NoAnswer, false, reason),
+            Ok(MeteredVerdict { node, refused, reason, .. }) => {
                 if refused {
                     self.first_refusal.get_or_init(|| format!("first refusal: {}: {reason}", subject.name));
                 }

@@ -133,9 +133,9 @@ pub(crate) fn context_of(
     let group = group.map(|prefix| Group { prefix, streams, home, traffic: traffic.clone() });
 
     let cause = match trigger {
-        Trigger::FirstUse if variant == 0 => decision::Cause::Read,
-        Trigger::FirstUse => decision::Cause::Write,
-        _ => decision::Cause::Unknown,
+        Trigger::FirstUse if variant == 0 => decision::PlacementCause::Read,
+        Trigger::FirstUse => decision::PlacementCause::Write,
+        _ => decision::PlacementCause::Unknown,
     };
     Context { cause, traffic, group, nodes }
 }

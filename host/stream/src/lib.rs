@@ -71,7 +71,7 @@ pub use write::{checkpoint, tail};
 
 use headwater_env::task::spawn_critical;
 use headwater_env::{BoxFuture, Env, add};
-use headwater_metadata::decision::Cause;
+use headwater_metadata::decision::PlacementCause;
 use headwater_metadata::{Digest, Interest, NodeId, Position, Session, StreamId};
 use headwater_store::Wal;
 use headwater_store::cache::BlockCache;
@@ -322,7 +322,7 @@ impl Streams {
     /// Requests placement. Returns the chosen node and the deciding policy if a choice was made, or `Moved`
     /// if the stream was already on another node. The only candidate also opens a new stream.
     pub fn place(&self, stream: StreamId) -> BoxFuture<'_, Result<Option<(NodeId, Digest)>, StreamError>> {
-        self.place_for(stream, Cause::Unknown)
+        self.place_for(stream, PlacementCause::Unknown)
     }
 
     /// Like [`Streams::place`], and tells the policy what caused a first use.
@@ -330,7 +330,7 @@ impl Streams {
     pub fn place_for(
         &self,
         stream: StreamId,
-        cause: Cause,
+        cause: PlacementCause,
     ) -> BoxFuture<'_, Result<Option<(NodeId, Digest)>, StreamError>> {
         Box::pin(self.inner.place(stream, cause))
     }

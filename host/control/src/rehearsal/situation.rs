@@ -1,6 +1,6 @@
 //! The situations in which a stream is tried, with the inputs that a cluster would give the policy.
 
-use headwater_metadata::decision::{Cause, Context, Decision, NodeContext, Traffic, Trigger};
+use headwater_metadata::decision::{Context, Decision, NodeContext, PlacementCause, Traffic, Trigger};
 use headwater_metadata::{Candidate, NodeId, Ownership, Placement, Stream, View};
 
 /// Which nodes are candidates.
@@ -106,7 +106,7 @@ impl Situation {
 /// Changes the context of the present cluster into that of a decision with this trigger.
 pub(super) fn adjust_context(context: &mut Context, trigger: Trigger, owner: NodeId, uses_traffic: bool) {
     match trigger {
-        Trigger::FirstUse => context.cause = Cause::Write,
+        Trigger::FirstUse => context.cause = PlacementCause::Write,
         Trigger::Failover => context.nodes.retain(|node| node.id != owner),
         // A planner decides about an open stream, and passes its traffic even if it is idle.
         Trigger::Drain | Trigger::Shutdown | Trigger::Rebalance => {

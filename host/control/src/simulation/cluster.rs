@@ -2,7 +2,7 @@
 
 use super::Error;
 use crate::planner::Step;
-use headwater_metadata::decision::{Cause, Settings};
+use headwater_metadata::decision::{PlacementCause, Settings};
 use headwater_metadata::{
     Answer, AutoRebalance, Batch, Command, CreateStream, Digest, Entry, Epoch, Expiry, Load, LockIdentity,
     NodeId, NodeInfo, Outcome, Position, Register, Rejection, Session, State, StreamId, WalFormat, sha256,
@@ -126,7 +126,7 @@ impl<'a> Cluster<'a> {
         let previous = unowned.ownership.last_node();
         if self.state.has_candidate()
             && let Answer::Placed { node, .. } =
-                self.propose(proposer, self.state.place_command(stream, Cause::Write))?
+                self.propose(proposer, self.state.place_command(stream, PlacementCause::Write))?
         {
             self.moves += u64::from(previous.is_some_and(|previous| previous != node));
             self.open(node, stream)?;

@@ -16,7 +16,7 @@ use crate::shared::Shared;
 use crate::target::Target;
 use crate::upload::KeepAlive;
 use futures_util::future::Either;
-use headwater_metadata::decision::Cause;
+use headwater_metadata::decision::PlacementCause;
 use headwater_metadata::{CloseOptions, CloseReason, Digest, NodeId, Position, Retention, StreamId};
 use headwater_node_protocol::headers::{self, BadHeader, Fork, names};
 use headwater_node_protocol::history::History;
@@ -363,7 +363,11 @@ impl Handler<'_> {
     }
 
     /// Has the stream placed; see [`Streams::place`].
-    pub async fn place(&self, target: &Target, cause: Cause) -> Result<Option<(NodeId, Digest)>, Failure> {
+    pub async fn place(
+        &self,
+        target: &Target,
+        cause: PlacementCause,
+    ) -> Result<Option<(NodeId, Digest)>, Failure> {
         let placed = self.shared.with_quorum(self.deadline, self.streams.place_for(target.id, cause)).await?;
         placed.map_err(|e| self.failed(e, Some(target)))
     }

@@ -6,7 +6,7 @@ use crate::error::Problem;
 use crate::handlers::stream::{Failure, Handler};
 use crate::target::Target;
 use headwater_env::{boxed, count};
-use headwater_metadata::decision::Cause;
+use headwater_metadata::decision::PlacementCause;
 use headwater_metadata::{Digest, NodeId};
 use headwater_policy::Operation;
 use http::{Response, StatusCode};
@@ -105,10 +105,10 @@ impl Router<'_> {
     }
 }
 
-fn placement_cause(operation: Operation) -> Cause {
+fn placement_cause(operation: Operation) -> PlacementCause {
     match operation {
-        Operation::Create | Operation::Append => Cause::Write,
-        Operation::Read | Operation::Tail => Cause::Read,
-        Operation::Inspect | Operation::Delete => Cause::Unknown,
+        Operation::Create | Operation::Append => PlacementCause::Write,
+        Operation::Read | Operation::Tail => PlacementCause::Read,
+        Operation::Inspect | Operation::Delete => PlacementCause::Unknown,
     }
 }

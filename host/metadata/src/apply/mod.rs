@@ -33,7 +33,7 @@ mod wal_store;
 
 use crate::closing::{CloseOptions, CloseReasons};
 use crate::command::*;
-use crate::decision::{Cause, Config, DecisionExtension, Settings, Trigger};
+use crate::decision::{Config, DecisionExtension, PlacementCause, Settings, Trigger};
 use crate::digest::digest_of;
 use crate::model::*;
 use crate::placement::Placement;
@@ -228,11 +228,11 @@ impl Apply<'_> {
             CreateWithClosing { create, is_placed: true, closing } => self.create_placed(create, *closing),
             CreateOpened { create, closing } => self.create_opened(create, *closing),
             DeleteStream { stream, epoch } => self.delete_stream(*stream, *epoch),
-            Place { stream } => self.place(*stream, Cause::Unknown, None),
+            Place { stream } => self.place(*stream, PlacementCause::Unknown, None),
             PlaceFirst { stream, cause } => self.place(*stream, *cause, None),
             PlaceDecided { stream, basis, decision, added } => {
                 let carried = place::Carried { basis: *basis, decision, added };
-                self.place(*stream, Cause::Unknown, Some(carried))
+                self.place(*stream, PlacementCause::Unknown, Some(carried))
             }
             Open { stream, epoch } => self.open(*stream, *epoch, None),
             OpenChecked { stream, epoch, basis } => self.open(*stream, *epoch, Some(*basis)),

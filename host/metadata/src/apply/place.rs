@@ -6,7 +6,7 @@
 use super::{Apply, CommandResult, Done};
 use crate::closing::CloseOptions;
 use crate::command::{Answer, CreateStream, Rejection};
-use crate::decision::{Cause, Decision, DecisionExtension, Event, Trigger};
+use crate::decision::{Decision, DecisionExtension, Event, PlacementCause, Trigger};
 use crate::model::*;
 use crate::placement::{Candidate, Chosen};
 use crate::version::V15;
@@ -21,7 +21,7 @@ pub(super) struct Carried<'a> {
 }
 
 /// The decision to apply.
-struct Choice {
+struct FinalDecision {
     decision: Decision,
     group: Option<Arc<str>>,
     /// Whether the chosen node may open the stream without another check by the policy.
@@ -33,7 +33,7 @@ impl Apply<'_> {
     pub(super) fn place(
         &mut self,
         id: StreamId,
-        cause: Cause,
+        cause: PlacementCause,
         carried: Option<Carried<'_>>,
     ) -> CommandResult {
         let stream = self.existing(id)?;
@@ -50,13 +50,13 @@ impl Apply<'_> {
         }
 
         let candidates = self.state.choices();
-        let Choice { decision, group, is_checked } = match carried {
+        let FinalDecision { decision, group, is_checked } = match carried {
             Some(carried) => self.adopt(carried, incumbent, &candidates)?,
             None if self.state.proposer_decides() => return Err(Rejection::StaleDecision),
             None => {
                 let (decision, group) =
                     self.state.decide_placement(self.placement, self.by.node, stream, &candidates, cause);
-                Choice { decision, group, is_checked: true }
+                FinalDecision { decision, group, is_checked: true }
             }
         };
 
@@ -99,7 +99,7 @@ impl Apply<'_> {
         let created = self.create_stream(create, closing)?;
         if let Done::Applied(Answer::Stream(id)) = created {
             // If it gets no owner, its first use tries again and reports the cause.
-            let _ = self.place(id, Cause::Write, None);
+            let _ = self.place(id, PlacementCause::Write, None);
         }
         Ok(created)
     }
@@ -119,7 +119,7 @@ impl Apply<'_> {
         carried: Carried<'_>,
         incumbent: Option<NodeId>,
         candidates: &[Candidate],
-    ) -> Result<Choice, Rejection> {
+    ) -> Result<FinalDecision, Rejection> {
         let Carried { basis, decision, added } = carried;
         self.check_basis(basis)?;
         if !self.is_available(decision.node, incumbent, candidates) {
@@ -134,9 +134,13 @@ impl Apply<'_> {
             && let Some(prefix) = &added.group
             && let Some(home) = self.unseen_home(node, added, candidates)
         {
-            return Ok(Choice { decision: self.state.joining(home, prefix), group, is_checked: false });
+            return Ok(FinalDecision {
+                decision: self.state.joining(home, prefix),
+                group,
+                is_checked: false,
+            });
         }
-        Ok(Choice { decision: decision.clone(), group, is_checked: true })
+        Ok(FinalDecision { decision: decision.clone(), group, is_checked: true })
     }
 
     /// Whether the proposer's choice is still possible. `None` refuses the stream.

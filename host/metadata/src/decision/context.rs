@@ -29,7 +29,7 @@ impl Inputs {
 
 /// The request that needs a stream's first owner.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Cause {
+pub enum PlacementCause {
     /// This is not a first use, or no client request caused it.
     #[default]
     Unknown,
@@ -157,7 +157,7 @@ pub struct NodeContext {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Context {
     /// What caused a first use.
-    pub cause: Cause,
+    pub cause: PlacementCause,
     /// The subject's traffic. Only planners have it.
     pub traffic: Option<Traffic>,
     /// The subject's group.

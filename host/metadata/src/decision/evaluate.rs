@@ -1,8 +1,8 @@
 //! Calls the active policy and interprets its verdict. Shared by apply, proposers and planners.
 
 use super::{
-    Cause, Context, Decision, DecisionExtension, Member, OUT_OF_FUEL, OnFailure, PlaceRequest, Trigger,
-    Verdict, clean_reason,
+    Context, Decision, DecisionExtension, Member, OUT_OF_FUEL, OnFailure, PlaceRequest, PlacementCause,
+    Trigger, Verdict, clean_reason,
 };
 use crate::command::Command;
 use crate::least_ratio;
@@ -247,7 +247,7 @@ impl State {
         proposer: NodeId,
         stream: &Stream,
         candidates: &[Candidate],
-        cause: Cause,
+        cause: PlacementCause,
     ) -> (Decision, Option<Arc<str>>) {
         let incumbent = self.incumbent(stream);
         let trigger = self.trigger_for(stream);
@@ -306,10 +306,10 @@ impl State {
     }
 
     /// The command that requests an owner. It has the cause only if a policy could see it.
-    pub fn place_command(&self, stream: StreamId, cause: Cause) -> Command {
+    pub fn place_command(&self, stream: StreamId, cause: PlacementCause) -> Command {
         let is_visible = self.policy_settings().can_refuse || self.active.shadow.is_some();
         let is_first = || self.stream(stream).is_some_and(|it| self.trigger_for(it) == Trigger::FirstUse);
-        match self.version >= V16 && cause != Cause::Unknown && is_visible && is_first() {
+        match self.version >= V16 && cause != PlacementCause::Unknown && is_visible && is_first() {
             true => Command::PlaceFirst { stream, cause },
             false => Command::Place { stream },
         }

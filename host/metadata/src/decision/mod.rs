@@ -7,7 +7,9 @@ mod history;
 mod preview;
 mod settings;
 
-pub use context::{Cause, Context, Group, GroupRequest, Inputs, NodeContext, Rates, Traffic, group_prefix};
+pub use context::{
+    Context, Group, GroupRequest, Inputs, NodeContext, PlacementCause, Rates, Traffic, group_prefix,
+};
 pub use groups::MAX_SEARCHED;
 pub(crate) use groups::{Groups, Member};
 pub(crate) use history::History;

@@ -180,9 +180,9 @@ fn a_group_must_be_whole_segments_of_the_name() {
 fn only_a_first_use_has_a_cause() {
     let mut cluster = grouping(V16);
     let stream = cluster.create(ONE, "/a/1");
-    placed(cluster.propose(ONE, cluster.state.place_command(stream, Cause::Write)));
+    placed(cluster.propose(ONE, cluster.state.place_command(stream, PlacementCause::Write)));
     assert_eq!(&*cluster.state.history(stream)[0].decision.reason, "Write");
-    assert_eq!(cluster.state.place_command(stream, Cause::Write), Command::Place { stream });
+    assert_eq!(cluster.state.place_command(stream, PlacementCause::Write), Command::Place { stream });
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn version_15_ignores_optional_inputs() {
     let logs = [&mut grouped, &mut plain].map(|cluster| {
         assert_eq!(["/a/1", "/a/2", "/a/3"].map(|name| place(cluster, name)), [1, 2, 3]);
         let stream = cluster.create(ONE, "/a/4");
-        let first = Command::PlaceFirst { stream, cause: Cause::Read };
+        let first = Command::PlaceFirst { stream, cause: PlacementCause::Read };
         assert_eq!(rejected(cluster.propose(ONE, first)), Rejection::NeedsVersion(V16));
         let state = &cluster.state;
         let group = Some("/a".into());
@@ -206,7 +206,7 @@ fn version_15_ignores_optional_inputs() {
             decision,
             group,
         ));
-        commands.push(state.place_command(stream, Cause::Write));
+        commands.push(state.place_command(stream, PlacementCause::Write));
         assert!(commands.iter().all(|command| command.since() <= V15), "{commands:?}");
         cluster.batch(ONE, commands.clone());
         commands

@@ -24,7 +24,7 @@ fn decide(config: &str, trigger: Trigger) -> (Option<u64>, String) {
     let rates = Rates { appends: 0.5, ..Rates::default() };
     let traffic = Some(Traffic { total: rates, via: vec![(NodeId(3), rates)] });
     let context = Context {
-        cause: decision::Cause::Read,
+        cause: decision::PlacementCause::Read,
         traffic: None,
         group: Some(Group { prefix: "/rooms/a".into(), streams: 4, home: Some(NodeId(2)), traffic }),
         nodes: vec![NodeContext { id: NodeId(3), groups: 7, load: Some(rates), ..NodeContext::default() }],

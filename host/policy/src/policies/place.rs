@@ -355,7 +355,7 @@ impl Placement for Policies {
         candidates: &[Candidate],
         chosen: Chosen,
     ) {
-        self.placed_for(state, stream, proposer, candidates, chosen, decision::Cause::Unknown);
+        self.placed_for(state, stream, proposer, candidates, chosen, decision::PlacementCause::Unknown);
     }
 
     fn placed_for(
@@ -365,7 +365,7 @@ impl Placement for Policies {
         proposer: NodeId,
         candidates: &[Candidate],
         chosen: Chosen,
-        cause: decision::Cause,
+        cause: decision::PlacementCause,
     ) {
         self.decisions.placed(stream, proposer, candidates, chosen);
         if let Some(shadow) = self.shadow.load().as_ref() {

@@ -4,7 +4,7 @@ use super::file::TRIGGERS;
 use crate::routing::{Operation, Ownership, RequestData};
 use crate::trial::NodeLoad;
 use headwater_metadata::NodeId;
-use headwater_metadata::decision::{Cause, Context, PlaceRequest, Rates, Traffic, Verdict};
+use headwater_metadata::decision::{Context, PlaceRequest, PlacementCause, Rates, Traffic, Verdict};
 use std::collections::BTreeMap;
 
 const FAILED: &str = "A call that failed on a cluster.";
@@ -88,9 +88,9 @@ fn inputs(context: &Context) -> Vec<String> {
     let arrivals = |traffic: &Traffic| by_node(traffic.via.iter().map(|(node, it)| (*node, rates(it))));
     let mut lines = Vec::new();
     match context.cause {
-        Cause::Read => lines.push("cause = \"read\"".to_owned()),
-        Cause::Write => lines.push("cause = \"write\"".to_owned()),
-        Cause::Unknown => {}
+        PlacementCause::Read => lines.push("cause = \"read\"".to_owned()),
+        PlacementCause::Write => lines.push("cause = \"write\"".to_owned()),
+        PlacementCause::Unknown => {}
     }
     lines.extend(context.traffic.as_ref().map(|traffic| format!("traffic = {}", arrivals(traffic))));
     let loads = context.nodes.iter().filter_map(|node| Some((node.id, rates(node.load.as_ref()?))));

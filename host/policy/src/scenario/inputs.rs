@@ -2,7 +2,7 @@
 
 use super::file::PlaceCase;
 use headwater_metadata::NodeId;
-use headwater_metadata::decision::{Cause, Context, Inputs, Rates, Traffic};
+use headwater_metadata::decision::{Context, Inputs, PlacementCause, Rates, Traffic};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,9 +85,9 @@ impl PlaceCase {
     /// by owner.
     pub(super) fn state(&self, inputs: Inputs, gained: &BTreeMap<NodeId, Rates>, context: &mut Context) {
         context.cause = match self.cause {
-            Some(CauseSpec::Read) => Cause::Read,
-            Some(CauseSpec::Write) => Cause::Write,
-            None => Cause::Unknown,
+            Some(CauseSpec::Read) => PlacementCause::Read,
+            Some(CauseSpec::Write) => PlacementCause::Write,
+            None => PlacementCause::Unknown,
         };
         let stated = |by_node: Option<&RatesByNode>| by_node.filter(|_| inputs.traffic).map(traffic);
         context.traffic = stated(self.traffic.as_ref()).or(context.traffic.take());

@@ -287,7 +287,7 @@ fn an_exported_context_parses_to_the_same_input() {
     let node = |id| NodeContext { id: NodeId(id), ..NodeContext::default() };
     let group = Group { prefix: "/a".into(), ..Group::default() };
     let context = Context {
-        cause: decision::Cause::Write,
+        cause: decision::PlacementCause::Write,
         traffic: traffic(2),
         group: Some(Group { streams: 4, home: Some(NodeId(9)), traffic: traffic(8), ..group.clone() }),
         nodes: vec![NodeContext { groups: 5, load: Some(rates), ..node(1) }, node(2)],

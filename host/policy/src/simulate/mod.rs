@@ -353,7 +353,7 @@ impl World<'_> {
         };
         let (placed, group) = self.policy.decide_in(&situation, |context| {
             if trigger == Trigger::FirstUse {
-                context.cause = decision::Cause::Write;
+                context.cause = decision::PlacementCause::Write;
             }
             if let Some(group) = &mut context.group {
                 group.home = home.map(NodeId).or(group.home);

@@ -3,7 +3,7 @@
 use super::{Decided, Node, ResourceError, Trial};
 use crate::context;
 use crate::engine::Limits;
-use headwater_metadata::decision::{Cause, Context, Group, NodeContext, Rates, Traffic, Trigger};
+use headwater_metadata::decision::{Context, Group, NodeContext, PlacementCause, Rates, Traffic, Trigger};
 use headwater_metadata::{NodeId, Subject};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -94,6 +94,6 @@ impl Trial {
         described.sort_by_key(|node| node.id);
         let traffic = (has_traffic && trigger == Trigger::Rebalance).then(Traffic::default);
         let group = prefix.map(|prefix| Group { traffic: traffic.clone(), ..groups.find(prefix, nodes) });
-        Context { cause: Cause::Unknown, traffic, group, nodes: described }
+        Context { cause: PlacementCause::Unknown, traffic, group, nodes: described }
     }
 }

@@ -5,7 +5,7 @@
 //! `docs/design/postgres.md`.
 
 use crate::backend::Backend;
-use crate::error::failure::{Cause, Reason};
+use crate::error::failure::{FailureKind, Reason};
 use crate::metrics::stats::Method;
 use crate::request::hedge::{Hedged, ResendIf};
 use crate::request::request_timeout;
@@ -64,7 +64,7 @@ pub trait Database: Send + Sync {
 /// The error of a write or a delete that has reached another server than its pin.
 pub fn server_changed() -> Error {
     let message = "the database was restarted or has failed over during the operation";
-    let reason = Reason { remedy: Some("try again"), ..Reason::new(Cause::ServerChanged, message) };
+    let reason = Reason { remedy: Some("try again"), ..Reason::new(FailureKind::ServerChanged, message) };
     Error::Generic { store: "database", source: reason.into() }
 }
 

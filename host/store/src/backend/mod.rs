@@ -9,7 +9,7 @@ use crate::backend::database::Database;
 use crate::backend::local::LocalFiles;
 use crate::bucket::{Provider, azure, google};
 use crate::error::diagnosis::{self, causes, describe_for};
-use crate::error::failure::{Cause, Reason};
+use crate::error::failure::{FailureKind, Reason};
 use crate::error::storage_class;
 use crate::postgres;
 use crate::store::Kind;
@@ -118,6 +118,6 @@ impl Backend {
             (Backend::Bucket { provider, .. }, _) => describe_for(*provider, error),
             _ => diagnosis::describe(error),
         };
-        Reason::new(Cause::of(error), message)
+        Reason::new(FailureKind::of(error), message)
     }
 }

@@ -1,4 +1,4 @@
-//! Why a request failed. Callers decide by the [`Cause`]; the message is only for people.
+//! Why a request failed. Callers decide by the [`FailureKind`]; the message is only for people.
 
 use crate::StoreError;
 use crate::error::diagnosis::causes;
@@ -18,7 +18,7 @@ pub(crate) enum Failure {
 
 /// The failures that callers treat differently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cause {
+pub(crate) enum FailureKind {
     /// Space or a quota is exhausted.
     Full,
     /// The disk returned `EIO`.
@@ -40,9 +40,9 @@ pub(crate) enum Cause {
     Other,
 }
 
-impl Cause {
+impl FailureKind {
     /// Classifies an error of a bucket or a file system. Their library exposes error codes only as text.
-    pub(crate) fn of(error: &(dyn Error + 'static)) -> Cause {
+    pub(crate) fn of(error: &(dyn Error + 'static)) -> FailureKind {
         const FULL: [&str; 5] =
             ["quotaexceeded", "storagefull", "quota exceeded", "no space left", "no storage space"];
         let mut chain = std::iter::successors(Some(error), |&error| error.source());
@@ -51,15 +51,15 @@ impl Cause {
         };
         let text = causes(error).to_lowercase();
         if chain.any(|it| it.downcast_ref().is_some_and(is_full)) || FULL.iter().any(|it| text.contains(it)) {
-            Cause::Full
+            FailureKind::Full
         } else if text.ends_with(&io::Error::from(rustix::io::Errno::IO).to_string().to_lowercase()) {
-            Cause::Unreadable
+            FailureKind::Unreadable
         } else if text.contains("status code: 429") && !text.contains("performing get") {
-            Cause::KeyThrottled
+            FailureKind::KeyThrottled
         } else if text.contains("range") {
-            Cause::InvalidRange
+            FailureKind::InvalidRange
         } else {
-            Cause::Other
+            FailureKind::Other
         }
     }
 }
@@ -67,14 +67,14 @@ impl Cause {
 /// A classified error.
 #[derive(Clone, Debug)]
 pub(crate) struct Reason {
-    pub cause: Cause,
+    pub cause: FailureKind,
     pub message: String,
     /// What an operator can do, unless the message says so.
     pub remedy: Option<&'static str>,
 }
 
 impl Reason {
-    pub(crate) fn new(cause: Cause, message: impl Into<String>) -> Reason {
+    pub(crate) fn new(cause: FailureKind, message: impl Into<String>) -> Reason {
         Reason { cause, message: message.into(), remedy: None }
     }
 
@@ -86,8 +86,8 @@ impl Reason {
     /// The public error of a probe's operation.
     pub(crate) fn probe_failed(self, right: &'static str) -> StoreError {
         match self.cause {
-            Cause::Full => StoreError::Full(self.to_string()),
-            Cause::NotDurable => StoreError::CannotFence(self.to_string()),
+            FailureKind::Full => StoreError::Full(self.to_string()),
+            FailureKind::NotDurable => StoreError::CannotFence(self.to_string()),
             _ => StoreError::Right { right, reason: self.to_string() },
         }
     }
@@ -95,13 +95,13 @@ impl Reason {
 
 impl From<String> for Reason {
     fn from(message: String) -> Reason {
-        Reason::new(Cause::Other, message)
+        Reason::new(FailureKind::Other, message)
     }
 }
 
 impl From<&str> for Reason {
     fn from(message: &str) -> Reason {
-        Reason::new(Cause::Other, message)
+        Reason::new(FailureKind::Other, message)
     }
 }
 
@@ -122,16 +122,16 @@ mod tests {
     fn errors_of_buckets_and_file_systems_are_classified() {
         let text = |text: &str| io::Error::other(text.to_owned());
         for (source, cause) in [
-            (io::Error::new(io::ErrorKind::StorageFull, "the rest is reserved"), Cause::Full),
-            (rustix::io::Errno::DQUOT.into(), Cause::Full),
-            (text("status code: 507: <Code>XMinioStorageFull</Code>"), Cause::Full),
-            (rustix::io::Errno::IO.into(), Cause::Unreadable),
-            (text("Error performing PUT: status code: 429"), Cause::KeyThrottled),
-            (text("Error performing GET: status code: 429"), Cause::Other),
-            (text("status code: 416 Range Not Satisfiable"), Cause::InvalidRange),
+            (io::Error::new(io::ErrorKind::StorageFull, "the rest is reserved"), FailureKind::Full),
+            (rustix::io::Errno::DQUOT.into(), FailureKind::Full),
+            (text("status code: 507: <Code>XMinioStorageFull</Code>"), FailureKind::Full),
+            (rustix::io::Errno::IO.into(), FailureKind::Unreadable),
+            (text("Error performing PUT: status code: 429"), FailureKind::KeyThrottled),
+            (text("Error performing GET: status code: 429"), FailureKind::Other),
+            (text("status code: 416 Range Not Satisfiable"), FailureKind::InvalidRange),
         ] {
             let error = object_store::Error::Generic { store: "test", source: source.into() };
-            assert_eq!(Cause::of(&error), cause, "{error}");
+            assert_eq!(FailureKind::of(&error), cause, "{error}");
         }
     }
 }

@@ -5,7 +5,7 @@
 
 use crate::Store;
 use crate::error::diagnosis::{causes, xml_element};
-use crate::error::failure::{Cause, Failure, Reason};
+use crate::error::failure::{Failure, FailureKind, Reason};
 use bytes::Bytes;
 use object_store::Error;
 use object_store::path::Path;
@@ -26,7 +26,7 @@ pub(crate) fn diagnose(error: &Error) -> Option<Reason> {
         _ => return None,
     };
     let message = format!("{path} cannot be read, because it is in {class} ({code})");
-    Some(Reason { cause: Cause::Archived, message, remedy: Some(REMEDY) })
+    Some(Reason { cause: FailureKind::Archived, message, remedy: Some(REMEDY) })
 }
 
 /// Amazon S3 names the class, and for Intelligent-Tiering the tier. Compatible stores may name neither.
@@ -51,7 +51,7 @@ impl Store {
             Ok(_) | Err(Failure::NotFound) => {
                 self.stats().archived.lock().take_if(|(archived, _)| archived == path);
             }
-            Err(Failure::Transient(reason)) if reason.cause == Cause::Archived => {
+            Err(Failure::Transient(reason)) if reason.cause == FailureKind::Archived => {
                 *self.stats().archived.lock() = Some((path.clone(), reason.message.clone()));
             }
             Err(_) => {}

@@ -2,7 +2,7 @@
 //!
 //! The result is reported, and restarts close timers. Nothing here delays a request. The test write also serves the store monitor.
 
-use crate::error::failure::{Cause, Reason};
+use crate::error::failure::{FailureKind, Reason};
 use crate::metrics::stats::Method;
 use crate::request::hedge::{Hedged, ResendIf};
 use crate::{Store, layout};
@@ -108,9 +108,11 @@ impl Health {
                 recent.slow = if time.end >= time.start + SLOW { recent.slow.saturating_add(1) } else { 0 };
                 recent.timed = Some(time);
             }
-            Err(reason) if reason.cause == Cause::Full => self.full = Some((time.end, reason.to_string())),
+            Err(reason) if reason.cause == FailureKind::Full => {
+                self.full = Some((time.end, reason.to_string()))
+            }
             // The store works, and the object has a condition of its own.
-            Err(reason) if reason.cause == Cause::Archived => {}
+            Err(reason) if reason.cause == FailureKind::Archived => {}
             Err(reason) => {
                 let error = reason.to_string();
                 // A request may time out long after later ones have succeeded.
@@ -293,7 +295,7 @@ async fn delete_test_object(store: Store, path: Path) {
 pub async fn time_write(store: &Store) -> Option<Duration> {
     let TestWrite { started, response } = TestWrite::send(store).await;
     let latency = store.now().saturating_sub(started);
-    response?.err().is_none_or(|error| store.diagnose(&error).cause == Cause::Full).then_some(latency)
+    response?.err().is_none_or(|error| store.diagnose(&error).cause == FailureKind::Full).then_some(latency)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Reads a whole data object and checks the parts of it that the metadata references.
 
 use super::format::{BLOCK_SIZE, BODY_OFFSET, Index};
-use crate::error::failure::Cause;
+use crate::error::failure::FailureKind;
 use crate::format::checksum::crc32c;
 use crate::format::header::check_version;
 use crate::{Store, StoreError, layout};
@@ -27,7 +27,9 @@ impl Inspection {
         let (bytes, lost) = match store.retry(|| store.get_with(&path, None, size)).await {
             Ok(Some(bytes)) => (bytes, None),
             Ok(None) => (Bytes::new(), Some("object not found".to_owned())),
-            Err(reason) if reason.cause == Cause::Unreadable => (Bytes::new(), Some(reason.to_string())),
+            Err(reason) if reason.cause == FailureKind::Unreadable => {
+                (Bytes::new(), Some(reason.to_string()))
+            }
             Err(reason) => return Err(failed(reason.to_string())),
         };
         check_version(&bytes).and(Index::check_version(&bytes)).map_err(|error| failed(error.to_string()))?;

@@ -2,7 +2,7 @@
 
 use super::format::{self, BLOCK_SIZE, BODY_OFFSET, Index};
 use crate::Store;
-use crate::error::failure::{Cause, Failure};
+use crate::error::failure::{Failure, FailureKind};
 use crate::format::checksum::crc32c;
 use crate::format::header;
 use crate::format::version::UnsupportedVersion;
@@ -254,14 +254,14 @@ where
         let is_last = backoff.attempts() + 1 >= MAX_ATTEMPTS;
         // A range that starts past the end fails as an invalid request, so check for truncation. Doing so early
         // saves the retries: confirming a loss must fit into the deadline of a request.
-        if (is_last || reason.cause == Cause::InvalidRange)
+        if (is_last || reason.cause == FailureKind::InvalidRange)
             && let Some(size) = truncated_size(store, key, start + format::TRAILER as u64).boxed().await
         {
             return Err(damaged(key, format!("truncated to {size} bytes")));
         }
         if is_last {
             // A persistent I/O error on an otherwise working disk is a bad sector, which will not recover.
-            let lost = reason.cause == Cause::Unreadable && store.probe().await.is_ok();
+            let lost = reason.cause == FailureKind::Unreadable && store.probe().await.is_ok();
             let reason = reason.to_string();
             return Err(if lost { damaged(key, reason) } else { unavailable(key, reason) });
         }

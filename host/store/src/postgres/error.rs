@@ -2,7 +2,7 @@
 
 use crate::backend::database::server_changed;
 use crate::error::diagnosis::causes;
-use crate::error::failure::{Cause, Reason};
+use crate::error::failure::{FailureKind, Reason};
 use std::fmt::Display;
 use tokio_postgres::error::SqlState;
 
@@ -14,55 +14,67 @@ const PRIMARY_REMEDY: &str = "connect to the primary, with default_transaction_r
 
 /// Fragments of the driver's errors. The server translates its messages, so they are matched by SQLSTATE. PgBouncer
 /// has one code for everything.
-const DIAGNOSES: &[(&[&str], Cause, &str)] = &[
+const DIAGNOSES: &[(&[&str], FailureKind, &str)] = &[
     (
         &["28P01", "authentication failed", "password missing"],
-        Cause::LoginRejected,
+        FailureKind::LoginRejected,
         "check the user in the store URL, and set its password in PGPASSWORD or in the file that PGPASSFILE names",
     ),
     (
         &["3D000", "no such database"],
-        Cause::MissingDatabase,
+        FailureKind::MissingDatabase,
         "create the database, or correct its name in the store URL",
     ),
     (
         &["28000"],
-        Cause::LoginRejected,
+        FailureKind::LoginRejected,
         "check the user, sslmode and sslcert in the store URL, and the server's pg_hba.conf",
     ),
     (
         &["3F000"],
-        Cause::Other,
+        FailureKind::Other,
         "create the schema and grant the user USAGE and CREATE on it, or set table=SCHEMA.NAME",
     ),
     (
         &["42501"],
-        Cause::Other,
+        FailureKind::Other,
         "the user needs CONNECT on the database and CREATE on the schema, and should own the table",
     ),
-    (&["42P01"], Cause::Other, "the table was dropped, or this is another database"),
+    (&["42P01"], FailureKind::Other, "the table was dropped, or this is another database"),
     (
         &["42703", "42804", "42809", "42P10"],
-        Cause::Other,
+        FailureKind::Other,
         "this is not a table of Headwater; choose another with table=NAME",
     ),
-    (&["25006"], Cause::Other, PRIMARY_REMEDY),
-    (&["53100"], Cause::Full, "the database has no space left: delete or trim streams, or enlarge its disk"),
-    (&["53300", "max_client_conn"], Cause::Other, "raise the connection limit, or connect through PgBouncer"),
-    (&["channel binding"], Cause::Other, "use TLS and a SCRAM password, or set channel_binding=prefer"),
-    (&["does not support TLS"], Cause::Other, "turn on ssl in the server, or set sslmode=disable"),
+    (&["25006"], FailureKind::Other, PRIMARY_REMEDY),
+    (
+        &["53100"],
+        FailureKind::Full,
+        "the database has no space left: delete or trim streams, or enlarge its disk",
+    ),
+    (
+        &["53300", "max_client_conn"],
+        FailureKind::Other,
+        "raise the connection limit, or connect through PgBouncer",
+    ),
+    (&["channel binding"], FailureKind::Other, "use TLS and a SCRAM password, or set channel_binding=prefer"),
+    (&["does not support TLS"], FailureKind::Other, "turn on ssl in the server, or set sslmode=disable"),
     (
         &["not valid for name"],
-        Cause::Other,
+        FailureKind::Other,
         "use a host among the certificate's alternative names, or sslmode=verify-ca",
     ),
-    (&["UnsupportedCertVersion"], Cause::Other, "give the server an X.509 version 3 certificate"),
+    (&["UnsupportedCertVersion"], FailureKind::Other, "give the server an X.509 version 3 certificate"),
     (
         &["invalid peer certificate"],
-        Cause::Other,
+        FailureKind::Other,
         "set sslrootcert to the server's CA certificate, and check its expiry",
     ),
-    (&["error connecting", "error communicating", "connection closed", "57P0"], Cause::Other, NETWORK_REMEDY),
+    (
+        &["error connecting", "error communicating", "connection closed", "57P0"],
+        FailureKind::Other,
+        NETWORK_REMEDY,
+    ),
 ];
 
 /// Why a statement failed. Its transaction may still have committed.
@@ -97,7 +109,7 @@ impl Error {
     }
 
     pub(super) fn is_login_rejected(&self) -> bool {
-        self.reason().cause == Cause::LoginRejected
+        self.reason().cause == FailureKind::LoginRejected
     }
 
     /// Orders the failures of several endpoints. That one is a standby or is down says least.
@@ -113,11 +125,13 @@ impl Error {
     pub(super) fn reason(&self) -> Reason {
         let (cause, remedy) = match self {
             Error::Driver(error) => return diagnose(error),
-            Error::Closed | Error::ConnectTimeout => (Cause::Other, Some(NETWORK_REMEDY)),
-            Error::Standby => (Cause::Other, Some(PRIMARY_REMEDY)),
-            Error::FormerPrimary => (Cause::Other, Some("make the store URL lead to the promoted server")),
-            Error::NotDurable(_) => (Cause::NotDurable, None),
-            Error::Replaced | Error::NotPinnedServer | Error::Other(_) => (Cause::Other, None),
+            Error::Closed | Error::ConnectTimeout => (FailureKind::Other, Some(NETWORK_REMEDY)),
+            Error::Standby => (FailureKind::Other, Some(PRIMARY_REMEDY)),
+            Error::FormerPrimary => {
+                (FailureKind::Other, Some("make the store URL lead to the promoted server"))
+            }
+            Error::NotDurable(_) => (FailureKind::NotDurable, None),
+            Error::Replaced | Error::NotPinnedServer | Error::Other(_) => (FailureKind::Other, None),
         };
         Reason { cause, message: self.to_string(), remedy }
     }

@@ -4,7 +4,7 @@
 //! attempt or from a copy of this one.
 
 use crate::Store;
-use crate::error::failure::{Cause, Failure};
+use crate::error::failure::{Failure, FailureKind};
 use crate::format::header::Header;
 use crate::layout;
 use crate::metrics::stats::Method;
@@ -148,7 +148,9 @@ impl Upload {
 
         // A store that limits the writes to a key has rejected one copy because of another.
         let has_copies = self.sent.load(Relaxed) > 1;
-        if has_copies && response.as_ref().is_err_and(|it| store.diagnose(it).cause == Cause::KeyThrottled) {
+        if has_copies
+            && response.as_ref().is_err_and(|it| store.diagnose(it).cause == FailureKind::KeyThrottled)
+        {
             return self.compare_existing().await;
         }
 

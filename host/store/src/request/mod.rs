@@ -10,7 +10,7 @@ pub(crate) mod whole;
 
 use crate::backend::Backend;
 use crate::backend::local::SyncError;
-use crate::error::failure::{Cause, Failure, Reason};
+use crate::error::failure::{Failure, FailureKind, Reason};
 use crate::error::storage_class;
 use crate::metrics::stats::Method;
 use crate::store::Store;
@@ -51,7 +51,7 @@ impl Store {
         }
         let denied = error.is_some_and(|error| self.count_denial(error));
         // Neither is overload: a full store needs GC to continue, and denied requests add no load.
-        let is_full = error.is_some_and(|error| self.diagnose(error).cause == Cause::Full);
+        let is_full = error.is_some_and(|error| self.diagnose(error).cause == FailureKind::Full);
         if !matches!(self.backend(), Backend::Directory(_)) && !denied && !is_full {
             self.throttle().record_failure(method);
         }
@@ -79,7 +79,7 @@ impl Store {
             | Error::InvalidPath { .. }
             | Error::UnknownConfigurationKey { .. } => Failure::Permanent(self.diagnose(&error)),
             other => match self.diagnose(&other) {
-                reason if reason.cause == Cause::ServerChanged => Failure::Permanent(reason),
+                reason if reason.cause == FailureKind::ServerChanged => Failure::Permanent(reason),
                 reason => Failure::Transient(reason),
             },
         }

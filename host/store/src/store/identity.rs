@@ -1,6 +1,6 @@
 //! Requests with which a node finds out whether it uses the right store. See `docs/design/store-identity.md`.
 
-use crate::error::failure::Cause;
+use crate::error::failure::FailureKind;
 use crate::wal::folder;
 use crate::{Store, StoreError, layout};
 use bytes::Bytes;
@@ -27,7 +27,7 @@ impl Store {
         let path = layout::probe(marker);
         match self.try_create(&path, Bytes::from_static(b"marker")).await {
             Ok(_) => Ok(marker),
-            Err(reason) if reason.cause == Cause::Full => Err(StoreError::Full(reason.to_string())),
+            Err(reason) if reason.cause == FailureKind::Full => Err(StoreError::Full(reason.to_string())),
             Err(reason) => Err(reason.failed(format!("create {path}"))),
         }
     }

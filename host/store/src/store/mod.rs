@@ -14,7 +14,7 @@ use crate::backend::folders::Folders;
 use crate::backend::local::LocalFiles;
 use crate::bucket::{self, Provider, Refresher};
 use crate::error::diagnosis::describe;
-use crate::error::failure::{Cause, Failure, Reason};
+use crate::error::failure::{Failure, FailureKind, Reason};
 use crate::layout;
 use crate::memory::MemoryBudget;
 use crate::metrics::counters::Counters;
@@ -341,7 +341,7 @@ impl Store {
         let probe_failed = |right: &'static str| move |reason: Reason| reason.probe_failed(right);
 
         let created = self.retry(|| self.create_once(&path, &body)).await;
-        if created.as_ref().is_err_and(|reason| reason.cause == Cause::Full) {
+        if created.as_ref().is_err_and(|reason| reason.cause == FailureKind::Full) {
             // The full store may not be ours.
             self.check_cluster().await?;
         }
@@ -392,13 +392,13 @@ impl Store {
                 Err(Failure::NotFound) => return Ok(None),
                 Err(Failure::Permanent(reason)) => return Err(reason),
                 Err(Failure::Transient(reason))
-                    if backoff.attempts() >= 4 || reason.cause == Cause::LoginRejected =>
+                    if backoff.attempts() >= 4 || reason.cause == FailureKind::LoginRejected =>
                 {
                     return Err(reason);
                 }
                 Err(Failure::Transient(reason)) => {
                     backoff.wait(&reason).await;
-                    if reason.cause == Cause::KeyThrottled {
+                    if reason.cause == FailureKind::KeyThrottled {
                         self.throttle().wait_for_key().await;
                     }
                 }

@@ -3,7 +3,7 @@
 //! A WAL store keeps its own random id where a main store keeps the cluster id. Every check of that id, such as
 //! before a loss is confirmed, therefore also tells two WAL stores of one cluster apart.
 
-use crate::error::failure::{Cause, Reason};
+use crate::error::failure::{FailureKind, Reason};
 use crate::store::parse_cluster;
 use crate::{Store, StoreError, layout};
 use headwater_env::BoxFuture;
@@ -191,7 +191,7 @@ impl Store {
     async fn existing_id(&self, url: &str) -> Result<Option<u128>, StoreError> {
         let failed = |mut reason: Reason| {
             // A new database would not have its WALs.
-            if reason.cause == Cause::MissingDatabase {
+            if reason.cause == FailureKind::MissingDatabase {
                 reason.remedy = None;
             }
             cannot_open(url, reason)

@@ -16,7 +16,7 @@ use crate::{Inner, log};
 use bytes::Bytes;
 use futures_util::future::{OptionFuture, join, try_join_all};
 use headwater_env::{BoxFuture, count, fail_point, limit_disk_reads};
-use headwater_metadata::decision::Cause;
+use headwater_metadata::decision::PlacementCause;
 use headwater_metadata::version::V16;
 use headwater_metadata::{
     Checkpoint, Command, Outcome, Rejection, Renewal, Stream, StreamEpoch, StreamId, View,
@@ -217,7 +217,7 @@ impl Inner {
                         .await?;
                 }
                 Step::Place => {
-                    self.propose_place(id, Cause::Unknown).await?;
+                    self.propose_place(id, PlacementCause::Unknown).await?;
                 }
                 Step::Open(_) => {
                     if *self.stopping.borrow() {
@@ -267,7 +267,7 @@ impl Inner {
         deadline: Duration,
     ) -> Result<(), StreamError> {
         // Commands that are queued together share a log entry.
-        let place = OptionFuture::from(places.then(|| self.propose_place(id, Cause::Unknown)));
+        let place = OptionFuture::from(places.then(|| self.propose_place(id, PlacementCause::Unknown)));
         let proposals = join(place, self.propose_open(id, open));
         let rejected = tokio::select! {
             biased;

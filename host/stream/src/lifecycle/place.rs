@@ -5,7 +5,7 @@ use crate::api::StreamError;
 use crate::lifecycle::step::{is_only_choice, replaceable_choice};
 use crate::log::Log;
 use headwater_env::count;
-use headwater_metadata::decision::Cause;
+use headwater_metadata::decision::PlacementCause;
 use headwater_metadata::{Answer, Digest, Node, NodeId, Outcome, Rejection, Stream, StreamId, View};
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,7 @@ impl Inner {
     pub(crate) async fn place(
         self: &Arc<Self>,
         id: StreamId,
-        cause: Cause,
+        cause: PlacementCause,
     ) -> Result<Option<(NodeId, Digest)>, StreamError> {
         if !self.opens_with_placement(&self.log.view(), id) {
             return self.propose_place(id, cause).await;
@@ -50,7 +50,7 @@ impl Inner {
     pub(crate) async fn propose_place(
         &self,
         id: StreamId,
-        cause: Cause,
+        cause: PlacementCause,
     ) -> Result<Option<(NodeId, Digest)>, StreamError> {
         // Placement would name the retired session's node, which may be down again.
         if self.waits_for_recovery(id) {
@@ -87,7 +87,7 @@ impl Inner {
     pub(crate) async fn finish_placement(&self, id: StreamId) {
         if self.log.view().proposer_decides() {
             // The stream exists, so the create succeeds whatever becomes of this.
-            self.env.timeout(CREATE_PLACEMENT_TIMEOUT, self.propose_place(id, Cause::Write)).await;
+            self.env.timeout(CREATE_PLACEMENT_TIMEOUT, self.propose_place(id, PlacementCause::Write)).await;
         } else if self.log.view().history(id).first().is_some_and(|event| event.decision.node.is_some()) {
             count(&self.counters.places);
         }

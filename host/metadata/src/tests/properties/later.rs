@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::access::{AccessCommand, TokenId, UrlKey};
-use crate::decision::Cause;
+use crate::decision::PlacementCause;
 use crate::erasure::{Checked, Erased, ErasureCommand, MIN_DEADLINE, Remnant};
 use crate::health::{Evidence, Grade};
 use crate::tenant::Quota;
@@ -64,7 +64,7 @@ impl Writer {
                 }
             }
             12 if x % 2 == 0 => Command::CreatePlaced(create(&format!("/placed/{}", y % 4))),
-            12 => Command::PlaceFirst { stream: mine, cause: Cause::Write },
+            12 => Command::PlaceFirst { stream: mine, cause: PlacementCause::Write },
             13 => {
                 let added =
                     DefaultsExtension { open_on_create: y % 2 == 0, close_after: (y % 3 == 0).then_some(5) };

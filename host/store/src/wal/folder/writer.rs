@@ -4,7 +4,7 @@ use super::SEGMENT;
 use super::buffer::WriteBuffer;
 use super::pool::SegmentPool;
 use super::segment::aligned;
-use crate::error::failure::{Cause, Reason};
+use crate::error::failure::{FailureKind, Reason};
 use crate::metrics::health::Activity;
 use crate::store::Store;
 use crate::wal::WalError;
@@ -247,7 +247,10 @@ fn failure(error: io::Error) -> Failure {
         _ if is_flush_failure(&error) => failed(&error),
         // Space may be freed. Other errors on an open file are permanent.
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::Interrupted => {
-            Failure::Transient(Reason::new(Cause::of(&error), format!("WAL segment I/O failed: {error}")))
+            Failure::Transient(Reason::new(
+                FailureKind::of(&error),
+                format!("WAL segment I/O failed: {error}"),
+            ))
         }
         _ => failed(&error),
     }
