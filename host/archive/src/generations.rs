@@ -48,7 +48,7 @@ struct Missing {
 pub async fn latest_generation(store: &Store) -> Result<Option<Generation>, StoreError> {
     let found = store.generation().await;
     if let Err(StoreError::Damaged { object, .. }) = &found {
-        check_spelling(store, &Path::from(object.as_str())).await?;
+        check_for_flipped_bit(store, &Path::from(object.as_str())).await?;
     }
     let mut latest = found?;
     loop {
@@ -70,13 +70,13 @@ pub async fn latest_generation(store: &Store) -> Result<Option<Generation>, Stor
 async fn check_has_archive(store: &Store, generation: Generation) -> Result<(), StoreError> {
     let snapshots = Archive::new(store, ClusterId(generation.cluster)).path(SNAPSHOTS);
     if store.list_objects(&snapshots).await?.is_empty() {
-        check_spelling(store, &layout::generation(generation.number)).await?;
+        check_for_flipped_bit(store, &layout::generation(generation.number)).await?;
     }
     Ok(())
 }
 
 /// Fails if an object has nearly, but not exactly, the id of an archive.
-async fn check_spelling(store: &Store, key: &Path) -> Result<(), StoreError> {
+async fn check_for_flipped_bit(store: &Store, key: &Path) -> Result<(), StoreError> {
     let (text, archives) = try_join(store.read_object(key), list_archives(store)).await?;
     let text = text.unwrap_or_default();
     for cluster in archives.into_keys() {

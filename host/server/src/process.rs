@@ -1,8 +1,8 @@
-//! The life of a `serve` process: one node, or with `--auto-restore` another one after a setback.
+//! The life of a `serve` process: one node, or with `--auto-restore` another one after a failed attempt.
 
 use crate::sockets::Sockets;
 use crate::start::standby::{self, History, Hold};
-use crate::start::{self, Setback, StartFailure};
+use crate::start::{self, RetryReason, StartFailure};
 use crate::{Node, NodeError, Settings, exit_if_removed};
 use futures_util::FutureExt;
 use futures_util::future::{Shared, join};
@@ -59,7 +59,7 @@ enum Outcome {
     /// With `--single`, the attempt has not begun, because others like it have failed.
     Held(Hold),
     /// A single node cannot continue with its data directory.
-    Setback(Setback, NodeError),
+    Retry(RetryReason, NodeError),
 }
 
 impl Process {
@@ -92,35 +92,35 @@ impl Process {
                 Outcome::StandBy { nonce } => {
                     self.history.replaced = nonce.or(self.history.replaced);
                     self.stand_by(None).await?;
-                    Some(Setback::Replaced)
+                    Some(RetryReason::Replaced)
                 }
                 Outcome::Held(hold) => {
                     self.stand_by(Some(hold)).await?;
-                    self.history.vacancy.is_some().then_some(Setback::Replaced)
+                    self.history.vacancy.is_some().then_some(RetryReason::Replaced)
                 }
                 // That attempt was a restore, which is the last resort.
-                Outcome::Setback(_, error) if matches!(last, Some(Setback::Outdated(_))) => {
+                Outcome::Retry(_, error) if matches!(last, Some(RetryReason::Outdated(_))) => {
                     return Err(error.into());
                 }
-                Outcome::Setback(setback, error) => {
+                Outcome::Retry(retry_reason, error) => {
                     tracing::warn!(
                         cause = cause_of(&error),
                         "cannot continue with the data directory; replacing it"
                     );
                     self.history.end_attempt();
-                    Some(setback)
+                    Some(retry_reason)
                 }
             };
         }
     }
 
-    async fn attempt(&mut self, setback: Option<Setback>) -> Outcome {
+    async fn attempt(&mut self, retry_reason: Option<RetryReason>) -> Outcome {
         let settings = self.settings.clone();
         let starting = start::run_stages(
             settings,
             self.env.clone(),
             self.stores.clone(),
-            setback,
+            retry_reason,
             &mut self.sockets,
             &mut self.history,
         );
@@ -139,7 +139,7 @@ impl Process {
             Err(StartFailure::Failed(error)) => {
                 Outcome::Ended(exit_if_removed(self.settings.node_id(), error))
             }
-            Err(StartFailure::Setback(setback, error)) => Outcome::Setback(setback, error),
+            Err(StartFailure::Retry(retry_reason, error)) => Outcome::Retry(retry_reason, error),
             Err(StartFailure::NotRestored(error)) => Outcome::NotRestored(error),
             Err(StartFailure::Held(hold)) => Outcome::Held(hold),
             Err(StartFailure::Declined(error)) => {
@@ -148,7 +148,7 @@ impl Process {
                 );
                 Outcome::StandBy { nonce: None }
             }
-            Err(StartFailure::Outrun) => {
+            Err(StartFailure::Preempted) => {
                 standby::log_replacement(&self.settings, "another process has restored the cluster first");
                 if standby::is_enabled(&self.settings) {
                     Outcome::StandBy { nonce: None }
@@ -168,7 +168,7 @@ impl Process {
         let exit = match self.run_until_stopped(node).await {
             Ok(exit @ (Exit::Replaced | Exit::Fenced)) => exit,
             Err(error) if metadata.needs_restore() => {
-                return Outcome::Setback(Setback::Outdated(metadata.status().cluster), error);
+                return Outcome::Retry(RetryReason::Outdated(metadata.status().cluster), error);
             }
             result => return Outcome::Ended(result),
         };
@@ -241,7 +241,7 @@ impl Process {
     }
 }
 
-/// The cause of a setback, without the remedies for a cluster of several nodes.
+/// The cause of a retry, without the remedies for a cluster of several nodes.
 fn cause_of(error: &NodeError) -> String {
     match error {
         NodeError::Dir(DirError::Damaged { path, why })

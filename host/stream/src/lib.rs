@@ -41,7 +41,7 @@ pub use counters::{CounterSnapshot, Counters};
 #[doc(hidden)]
 pub use lifecycle::create::CreateOptions;
 pub use lifecycle::expiry::is_renewed_by_reads;
-pub use lifecycle::place::stands_in;
+pub use lifecycle::place::should_reopen_here;
 pub use lifecycle::recover;
 pub use lifecycle::recover::{RecoverError, Recovery};
 pub use lifecycle::release::TransferOutcome;

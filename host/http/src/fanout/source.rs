@@ -10,7 +10,7 @@ use headwater_env::{Backoff, BoxFuture, count};
 use headwater_metadata::version::V16;
 use headwater_metadata::{NodeId, Position, Session, StreamId};
 use headwater_node_protocol::limits::REQUEST_TIMEOUT;
-use headwater_node_stream::{Body, Log, ReadFrom, StreamError, stands_in};
+use headwater_node_stream::{Body, Log, ReadFrom, StreamError, should_reopen_here};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -102,8 +102,9 @@ impl Source {
             let view = shared.log.view();
             let node = node.or_else(|| owner_of(&view, self.id)).filter(|node| *node != shared.node);
             let stream = node.and_then(|_| view.stream(self.id));
-            let stands_in = stream.is_some_and(|stream| stands_in(&*shared.log, &view, stream, shared.node));
-            node.filter(|_| !stands_in).map(|node| view.session_of(node))
+            let reopens_here =
+                stream.is_some_and(|stream| should_reopen_here(&*shared.log, &view, stream, shared.node));
+            node.filter(|_| !reopens_here).map(|node| view.session_of(node))
         };
         let session = match remote {
             None => return query.run(shared).await,

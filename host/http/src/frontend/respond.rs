@@ -51,7 +51,8 @@ impl Frontend {
     ) -> Response<Body> {
         let is_admitted = charge.as_deref_mut().is_none_or(RequestCharge::start);
         let (head, body) = request.into_parts();
-        let is_batched = !matches!(body, Source::Wire(_));
+        // The request is a part of a larger message: a client's batch, or a peer's channel.
+        let is_embedded = !matches!(body, Source::Wire(_));
         let present = Present::of(&head.headers);
         let id = match present.request_id {
             true => response::request_id(&head.headers, || self.shared.next_id()),
@@ -101,7 +102,7 @@ impl Frontend {
 
         let mut response = result.unwrap_or_else(|problem| self.error_response(problem, sender, &head));
         // The forwarding node adds the common headers, and so does the response to a batch.
-        let id = (!is_batched).then_some(id);
+        let id = (!is_embedded).then_some(id);
         self.finish_response(&mut response, sender, &head, id, &mut exchange);
         exchange.drain_body().await;
         observation.finish(&self.shared.env, &self.shared.stats, response.status());
@@ -110,7 +111,7 @@ impl Frontend {
             // The client can leave a body unread, and so keep the request's memory.
             *response.body_mut() = Body::Empty;
         }
-        self.hold_until_sent(&mut response, &mut exchange, charge, is_batched);
+        self.hold_until_sent(&mut response, &mut exchange, charge, is_embedded);
         response
     }
 
@@ -227,7 +228,7 @@ impl Frontend {
         response: &mut Response<Body>,
         exchange: &mut Exchange,
         charge: Option<Box<RequestCharge>>,
-        is_batched: bool,
+        is_embedded: bool,
     ) {
         if let Some(reservation) = exchange.response_memory.take()
             && response.status() == StatusCode::OK
@@ -235,7 +236,7 @@ impl Frontend {
             let abort = match &self.connection {
                 Some(connection) => Some(Abort::of_this_response(connection)),
                 // A channel's task also runs other requests.
-                None => Abort::of_this_peer_response().filter(|_| !is_batched),
+                None => Abort::of_this_peer_response().filter(|_| !is_embedded),
             };
             self.shared.hold_response(response.body_mut(), reservation, abort);
         }

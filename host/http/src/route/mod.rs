@@ -31,7 +31,7 @@ use crate::shared::Shared;
 use crate::target::Target;
 use headwater_env::{boxed, count};
 use headwater_metadata::{Digest, Effective, NodeId, Stream, View};
-use headwater_node_stream::{has_to_be_placed, may_revive, stands_in};
+use headwater_node_stream::{has_to_be_placed, may_revive, should_reopen_here};
 use headwater_policy::{Action, Decision, Ownership};
 use http::{HeaderValue, Response, request};
 use std::sync::Arc;
@@ -156,12 +156,13 @@ impl Router<'_> {
 
         let here = self.shared.node;
         self.revives |= subject.is_some_and(|stream| may_revive(view, stream, here));
-        let stands_in = subject.is_some_and(|stream| stands_in(&*self.shared.log, view, stream, here));
+        let reopens_here =
+            subject.is_some_and(|stream| should_reopen_here(&*self.shared.log, view, stream, here));
 
         let facts = Facts {
             sender: self.input.sender,
             operation,
-            decision: if stands_in { Decision::Here } else { route.action.decision() },
+            decision: if reopens_here { Decision::Here } else { route.action.decision() },
             exists: stream.is_some(),
             has_owner: validate::owner(ownership).is_some(),
             needs_placement: has_to_be_placed(view, effective, here)

@@ -88,7 +88,7 @@ pub struct Upload {
 pub enum Source {
     /// The connection.
     Wire(Incoming),
-    /// A batch of forwarded appends.
+    /// The channel on which a peer forwards appends.
     Received(Bytes),
     /// A client's batch, which has reserved the memory and sets the deadline.
     Entry { body: Bytes, deadline: Duration, turn: Option<Box<Turn>> },

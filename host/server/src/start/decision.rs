@@ -22,7 +22,7 @@ pub struct Facts {
     /// Whether a restore has begun to replace the directory's cluster. Only `--auto-restore` asks.
     pub is_superseded: bool,
     /// Why this process has given up its previous attempt.
-    pub setback: Option<Setback>,
+    pub retry_reason: Option<RetryReason>,
 }
 
 /// What the data directory holds.
@@ -43,7 +43,7 @@ pub enum Directory {
 
 /// Why a single node gives up an attempt and starts once more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Setback {
+pub enum RetryReason {
     /// Its directory is behind this cluster, or cannot get a quorum in it.
     Outdated(ClusterId),
     /// Its directory is damaged.
@@ -82,7 +82,7 @@ pub enum Refusal {
     /// The directory is damaged, and no restore can replace it.
     Damaged,
     /// Another process has restored the cluster since the previous attempt.
-    Outrun,
+    Preempted,
 }
 
 fn in_cluster(directory: Directory, latest: ClusterId) -> Decision {
@@ -113,11 +113,11 @@ fn on_empty_store(directory: Directory, mode: Mode) -> Decision {
 }
 
 fn as_single_node(facts: &Facts) -> Decision {
-    if let Some(Setback::Outdated(cluster)) = facts.setback {
+    if let Some(RetryReason::Outdated(cluster)) = facts.retry_reason {
         return if facts.latest == Some(cluster) {
             Decision::Restore
         } else {
-            Decision::Refuse(Refusal::Outrun)
+            Decision::Refuse(Refusal::Preempted)
         };
     }
 
@@ -131,7 +131,7 @@ fn as_single_node(facts: &Facts) -> Decision {
         };
     };
 
-    let is_returning = facts.setback == Some(Setback::Replaced);
+    let is_returning = facts.retry_reason == Some(RetryReason::Replaced);
     if !facts.is_superseded {
         match facts.directory {
             Directory::Member(own) | Directory::Damaged(Some(own)) if own != latest => {

@@ -11,7 +11,7 @@ const DAMAGED: Decision = Refuse(Refusal::Damaged);
 const EMPTIED: Decision = Refuse(Refusal::EmptyStore(OURS));
 
 fn facts(mode: Mode, directory: Directory, latest: Option<ClusterId>) -> Facts {
-    Facts { mode, directory, latest, is_superseded: false, setback: None }
+    Facts { mode, directory, latest, is_superseded: false, retry_reason: None }
 }
 
 #[test]
@@ -70,9 +70,9 @@ fn a_single_node_prefers_its_directory_and_then_its_predecessor() {
 
 #[test]
 fn an_outdated_directory_is_restored_unless_another_process_was_faster() {
-    for (latest, expected) in [(OURS, Restore), (OTHER, Refuse(Refusal::Outrun))] {
+    for (latest, expected) in [(OURS, Restore), (OTHER, Refuse(Refusal::Preempted))] {
         let facts = Facts {
-            setback: Some(Setback::Outdated(OURS)),
+            retry_reason: Some(RetryReason::Outdated(OURS)),
             ..facts(Mode::AutoRestore, Member(OURS), Some(latest))
         };
         assert_eq!(decide(&facts), expected, "{facts:?}");
@@ -84,8 +84,10 @@ fn a_standby_returns_only_by_a_restore() {
     for (directory, expected) in
         [(Member(OURS), Restore), (Restored(OURS), Restore), (Member(OTHER), FOREIGN)]
     {
-        let facts =
-            Facts { setback: Some(Setback::Replaced), ..facts(Mode::AutoRestore, directory, Some(OURS)) };
+        let facts = Facts {
+            retry_reason: Some(RetryReason::Replaced),
+            ..facts(Mode::AutoRestore, directory, Some(OURS))
+        };
         assert_eq!(decide(&facts), expected, "{facts:?}");
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Nothing is fenced or discarded before `carry_out`.
 
-use super::decision::{Decision, Directory, Facts, Refusal, Setback, decide};
+use super::decision::{Decision, Directory, Facts, Refusal, RetryReason, decide};
 use super::policy::UnloadedPolicy;
 use super::standby::History;
 use super::{Start, StartFailure, bootstrap, space};
@@ -50,7 +50,7 @@ pub struct Preparation<'a> {
     pub stores: &'a Stores,
     pub policies: &'a Arc<Policies>,
     pub secret: &'a [u8],
-    pub setback: Option<Setback>,
+    pub retry_reason: Option<RetryReason>,
     /// Whether a file of the data directory cannot be read.
     pub is_damaged: bool,
     /// The nonce with which this attempt registers.
@@ -140,7 +140,7 @@ impl Preparation<'_> {
             directory,
             latest: latest.map(|generation| ClusterId(generation.cluster)),
             is_superseded,
-            setback: self.setback,
+            retry_reason: self.retry_reason,
         })
     }
 
@@ -257,7 +257,7 @@ impl Preparation<'_> {
 
     async fn try_peer_address(&self) -> Result<(), StartError> {
         let address = self.settings.cluster.peer;
-        if self.setback.is_some() {
+        if self.retry_reason.is_some() {
             for _ in 1..REBIND_ATTEMPTS {
                 if self.env.net.bind(address).await.is_ok() {
                     return Ok(());
@@ -350,7 +350,7 @@ impl Preparation<'_> {
         if let Some(vacancy) = &self.history.vacancy
             && !vacancy.holds(&self.stores.main, latest, state, node).await
         {
-            return Err(StartFailure::Outrun);
+            return Err(StartFailure::Preempted);
         }
 
         let declaration = Declaration {
@@ -392,14 +392,14 @@ impl Preparation<'_> {
                 "the data directory is damaged, and the store holds no cluster to restore. Check --store, or empty \
                  the data directory to bootstrap a new cluster"
             )),
-            Refusal::Outrun => StartFailure::Outrun,
+            Refusal::Preempted => StartFailure::Preempted,
         }
     }
 
     /// The winner of two restores deletes the archive, so losing can look like any damage.
     async fn explain(&self, error: anyhow::Error, planned: Option<Generation>) -> StartFailure {
         match self.stores.main.generation().await {
-            Ok(latest) if latest != planned => StartFailure::Outrun,
+            Ok(latest) if latest != planned => StartFailure::Preempted,
             _ => StartFailure::NotRestored(error),
         }
     }

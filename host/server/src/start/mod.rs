@@ -23,7 +23,7 @@ pub mod standby;
 pub mod takeover;
 
 pub use bootstrap::BootstrapError;
-pub use decision::Setback;
+pub use decision::RetryReason;
 pub use stages::start;
 pub(crate) use stages::{run_stages, stand_by};
 
@@ -62,13 +62,13 @@ pub enum StartFailure {
     /// The same for a restore, for which the public `NodeError` has no variant.
     NotRestored(anyhow::Error),
     /// Another process has started or answered since this one decided to restore.
-    Outrun,
+    Preempted,
     /// Starts like this one keep failing, so it leaves the service to another process for now.
     Held(standby::Hold),
     /// A standby could not serve either, so it keeps standing by.
     Declined(NodeError),
     /// Another attempt can do without the data directory.
-    Setback(Setback, NodeError),
+    Retry(RetryReason, NodeError),
 }
 
 impl<E: Into<NodeError>> From<E> for StartFailure {
@@ -80,11 +80,11 @@ impl<E: Into<NodeError>> From<E> for StartFailure {
 impl StartFailure {
     pub fn into_error(self) -> NodeError {
         let reason = match self {
-            StartFailure::Failed(error) | StartFailure::Declined(error) | StartFailure::Setback(_, error) => {
+            StartFailure::Failed(error) | StartFailure::Declined(error) | StartFailure::Retry(_, error) => {
                 return error;
             }
             StartFailure::NotRestored(error) => format!("{error:#}"),
-            StartFailure::Outrun => "another process has restored it first".to_owned(),
+            StartFailure::Preempted => "another process has restored it first".to_owned(),
             StartFailure::Held(hold) => format!("the last {} starts have failed", hold.failures),
         };
         StoreError::Failed { what: "restore the cluster".into(), reason }.into()

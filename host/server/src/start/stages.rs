@@ -2,7 +2,7 @@
 
 use super::directory::{Preparation, Prepared};
 use super::standby::{self, History, Hold, Responder};
-use super::{Setback, Start, StartFailure, bootstrap, listeners, peer_address};
+use super::{RetryReason, Start, StartFailure, bootstrap, listeners, peer_address};
 use crate::audit::Audit;
 use crate::callbacks::NodeCallbacks;
 use crate::components::Components;
@@ -56,7 +56,7 @@ pub(crate) async fn run_stages(
     mut settings: Settings,
     env: Env,
     stores: Option<Stores>,
-    setback: Option<Setback>,
+    retry_reason: Option<RetryReason>,
     sockets: &mut Option<Sockets>,
     history: &mut History,
 ) -> Result<Node, StartFailure> {
@@ -82,7 +82,7 @@ pub(crate) async fn run_stages(
 
     // Lock the data directory, and respond to probes from here on.
     let peer_env = credentials.tls.peer_env(&resolving_env);
-    let (dir, is_damaged) = open_directory(&peer_env, &settings, setback)?;
+    let (dir, is_damaged) = open_directory(&peer_env, &settings, retry_reason)?;
     let policies = Arc::new(open_policies(&env, &settings.node.data)?);
     let nonce = env.entropy.u128();
     let mut tasks = JoinSet::new();
@@ -94,7 +94,7 @@ pub(crate) async fn run_stages(
     let stores = open_store(&startup.settings, &startup.env, stores)?;
     history.responder = startup.start_responder(&stores.main, history);
     let Prepared { dir, start, generation, stores, restored, mut initial_policy } =
-        startup.prepare(dir, is_damaged, &stores, setback, history).await?;
+        startup.prepare(dir, is_damaged, &stores, retry_reason, history).await?;
     history.vacancy = None;
     if let Some(responder) = &history.responder {
         responder.note_progress();
@@ -262,7 +262,7 @@ impl Startup {
         dir: DataDir,
         is_damaged: bool,
         stores: &Stores,
-        setback: Option<Setback>,
+        retry_reason: Option<RetryReason>,
         history: &History,
     ) -> Result<Prepared, StartFailure> {
         let preparation = Preparation {
@@ -271,7 +271,7 @@ impl Startup {
             stores,
             policies: &self.policies,
             secret: &self.credentials.secret,
-            setback,
+            retry_reason,
             is_damaged,
             nonce: self.nonce,
             history,
@@ -288,7 +288,7 @@ impl Startup {
         let starts = retry(&self.env, || Starts::read(store)).await?;
         match history.find_successor(&starts) {
             Some(last) if !self.credentials.missing_in(&self.settings, last).is_empty() => {
-                Err(StartFailure::Outrun)
+                Err(StartFailure::Preempted)
             }
             _ => Ok(()),
         }
@@ -414,18 +414,18 @@ impl Startup {
     fn classify(&self, error: NodeError, start: Start, cluster: ClusterId) -> StartFailure {
         let NodeError::Start(cause) = &error else { return StartFailure::Failed(error) };
         let is_resumed = matches!(start, Start::Resume { .. });
-        let setback = match cause {
+        let retry_reason = match cause {
             _ if !self.settings.mode().restores_itself() => None,
             StartError::Join(_) | StartError::NothingToJoin | StartError::Behind(_) => {
-                Some(Setback::Outdated(cluster))
+                Some(RetryReason::Outdated(cluster))
             }
             StartError::Dir(DirError::Damaged { .. }) | StartError::Raft(_) if is_resumed => {
-                Some(Setback::Damaged)
+                Some(RetryReason::Damaged)
             }
             _ => None,
         };
-        match setback {
-            Some(setback) => StartFailure::Setback(setback, error),
+        match retry_reason {
+            Some(retry_reason) => StartFailure::Retry(retry_reason, error),
             None => StartFailure::Failed(error),
         }
     }
@@ -502,12 +502,12 @@ fn load_credentials(settings: &Settings, env: &Env, history: &History) -> Result
 fn open_directory(
     env: &Env,
     settings: &Settings,
-    setback: Option<Setback>,
+    retry_reason: Option<RetryReason>,
 ) -> Result<(DataDir, bool), StartFailure> {
-    let is_damaged = setback == Some(Setback::Damaged);
+    let is_damaged = retry_reason == Some(RetryReason::Damaged);
     match DataDir::open_even_if_damaged(env, &settings.node.data, settings.node_id())? {
         (_, Some(damage)) if !settings.mode().restores_itself() => Err(damage.into()),
-        (_, Some(damage)) if !is_damaged => Err(StartFailure::Setback(Setback::Damaged, damage.into())),
+        (_, Some(damage)) if !is_damaged => Err(StartFailure::Retry(RetryReason::Damaged, damage.into())),
         (dir, _) => Ok((dir, is_damaged)),
     }
 }

@@ -5,7 +5,7 @@
 
 use crate::api::StreamError;
 use crate::lifecycle::expiry::recorded_touch;
-use crate::lifecycle::place::stands_in;
+use crate::lifecycle::place::should_reopen_here;
 use crate::lifecycle::release::release_command;
 use crate::lifecycle::step::{Step, may_revive, next};
 use crate::open::{Ended, OpenStream, Phase};
@@ -238,7 +238,7 @@ impl Inner {
         let Some(stream) = view.stream(id) else { return step };
         let opens_here = match step {
             Step::Place => purpose == Purpose::Close && may_revive(view, stream, self.me()),
-            Step::Moved(_) => stands_in(self.log.as_ref(), view, stream, self.me()),
+            Step::Moved(_) => should_reopen_here(self.log.as_ref(), view, stream, self.me()),
             _ => false,
         };
         if opens_here { Step::Open(stream.epoch) } else { step }

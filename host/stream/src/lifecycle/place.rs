@@ -15,13 +15,14 @@ const MAX_LISTED_NODES: usize = 20;
 /// How long a refusal is reused. Otherwise every retry would add a log entry and a policy call on each node.
 const REFUSAL_TTL_MS: u64 = 250;
 const CREATE_PLACEMENT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A killed node is evicted sooner, so the policy spreads its streams over all survivors.
-const STAND_IN_AFTER: Duration = Duration::from_secs(1);
+/// How long the chosen node must be unreachable before another one reopens its stream. A killed node is evicted before
+/// that, so that the policy can spread its streams over all survivors.
+const REOPEN_AFTER: Duration = Duration::from_secs(1);
 
-/// Whether `here` reopens a stream because it cannot reach the node that was chosen for that.
-pub fn stands_in(log: &dyn Log, view: &View, stream: &Stream, here: NodeId) -> bool {
+/// Whether `here` should reopen a stream itself, because it cannot reach the node that was chosen to reopen it.
+pub fn should_reopen_here(log: &dyn Log, view: &View, stream: &Stream, here: NodeId) -> bool {
     let outage = replaceable_choice(view, stream, here).and_then(|chosen| log.unreachable_for(chosen));
-    outage.is_some_and(|lasted| lasted >= STAND_IN_AFTER)
+    outage.is_some_and(|lasted| lasted >= REOPEN_AFTER)
 }
 
 impl Inner {

@@ -68,7 +68,7 @@ impl History {
         self.served.is_some()
     }
 
-    /// Whether the next attempt is a new start. One that follows a setback, a hold or a vacancy is not held.
+    /// Whether the next attempt is a new start. One that follows a failed attempt, a hold or a vacancy is not held.
     pub fn may_be_held(&self) -> bool {
         !self.is_under_way
     }
