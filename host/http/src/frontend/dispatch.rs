@@ -79,6 +79,7 @@ impl Frontend {
                 placed_by: None,
                 revives: false,
                 resends,
+                view_index: 0,
             }
         };
         if name != head.uri.path() {

@@ -39,8 +39,8 @@ use std::time::Duration;
 use step::{Attempts, Facts, Retry, Step};
 use validate::Route;
 
-/// Requests wait this long after an owner has become unreachable. If it is still the owner then, the fault may be
-/// this node's, and clients may reach it.
+/// How long requests wait for a failover after an owner has become unreachable. If none happens, the fault may be in
+/// this node's own link, so requests are sent to the owner again.
 const FAILOVER_WAIT: Duration = Duration::from_secs(3);
 /// How often a waiting request checks which nodes are reachable.
 const FAILOVER_POLL: Duration = Duration::from_millis(100);
@@ -56,47 +56,64 @@ pub struct Router<'a> {
     pub request: StreamRequest,
     /// The policy that placed the stream, if this request caused the placement.
     pub placed_by: Option<Digest>,
-    /// The request has found its stream released, so this node responds for whichever node reopens it.
+    /// The request has found its stream released. This node then responds to the client, whichever node reopens it.
     pub revives: bool,
     pub resends: Resends,
+    /// The index of the view by which the request was last routed.
+    pub view_index: u64,
+}
+
+/// Why a request is routed again.
+enum Repeat {
+    /// The response to a read needs this many bytes, which are not free.
+    ForMemory(usize),
+    /// The attempt has failed, and may succeed with a later view.
+    AfterFailure,
 }
 
 impl Router<'_> {
     /// Routes the request until it has a response for its sender.
     pub async fn run(&mut self) -> Result<Response<Body>, Problem> {
         loop {
-            let mut seen = 0;
-            let missing = {
-                let mut outcome = self.attempt(&mut seen).await;
-                let missing = self.missing_memory(&outcome);
-                let sender = self.input.sender;
-                if missing.is_none()
-                    && !self.resends.should_resend(self.shared, sender, self.exchange, &mut outcome)
-                {
-                    return self.resends.conclude(self.head, self.exchange, outcome);
+            // In a block, or this future would keep room for the outcome while it waits.
+            let repeat = {
+                let mut outcome = self.attempt().await;
+                match self.reason_to_repeat(&mut outcome) {
+                    Some(repeat) => repeat,
+                    None => return self.resends.conclude(self.head, self.exchange, outcome),
                 }
-                missing
             };
 
-            if let Some(bytes) = missing {
-                boxed(|| self.wait_for_memory(bytes)).await?;
-                continue;
+            match repeat {
+                Repeat::ForMemory(bytes) => boxed(|| self.wait_for_memory(bytes)).await?,
+                Repeat::AfterFailure => {
+                    headwater_env::fail_point_blocking!("http.resend");
+                    boxed(|| self.shared.wait_for_view(self.view_index)).await;
+                }
             }
-
-            headwater_env::fail_point_blocking!("http.resend");
-            boxed(|| self.shared.wait_for_view(seen)).await;
         }
     }
 
-    /// Routes the request until a node responds. Sets `seen` to the index of the view that chose that node.
-    async fn attempt(&mut self, seen: &mut u64) -> Result<Response<Body>, Problem> {
+    /// Returns `None` if the outcome of an attempt is final.
+    fn reason_to_repeat(&mut self, outcome: &mut Result<Response<Body>, Problem>) -> Option<Repeat> {
+        if let Some(bytes) = self.missing_memory(outcome) {
+            return Some(Repeat::ForMemory(bytes));
+        }
+
+        let should_resend =
+            self.resends.should_resend(self.shared, self.input.sender, self.exchange, outcome);
+        should_resend.then_some(Repeat::AfterFailure)
+    }
+
+    /// Routes the request until a node responds.
+    async fn attempt(&mut self) -> Result<Response<Body>, Problem> {
         let shared = self.shared;
         let mut attempts = Attempts::default();
         loop {
-            // No step may hold the view: an old one keeps the changes and the cache of its time in memory.
+            // Drop the view before any wait, because an old view keeps old metadata and its cache in memory.
             let (target, route, facts) = {
                 let view = self.input.view(self.exchange.deadline()).await?;
-                *seen = view.index();
+                self.view_index = view.index();
                 let stream = view.stream_by_name(self.head.uri.path());
                 let target = stream.map(|stream| Target::of(&view, stream));
                 let (route, facts) = self.inspect(&view, stream)?;
@@ -109,9 +126,9 @@ impl Router<'_> {
                 Step::Barrier => boxed(|| shared.read_barrier(self.exchange.deadline())).await?,
                 Step::Send(node) if self.is_failing_over(node) => {
                     self.resends.delayed();
-                    boxed(|| shared.wait_for_view(*seen)).await;
+                    boxed(|| shared.wait_for_view(self.view_index)).await;
                 }
-                Step::Send(node) => return boxed(|| self.send(*seen, route, id, node)).await,
+                Step::Send(node) => return boxed(|| self.send(self.view_index, route, id, node)).await,
                 Step::Serve => {
                     self.input.record(facts.operation, &route, &Action::Route(Decision::Here));
                     let owner = match self.serve(facts.needs_placement, target.as_ref()).await {
