@@ -1,6 +1,7 @@
 //! Runs the stages of a start, up to and including Raft.
 
 use super::directory::{Preparation, Prepared};
+use super::listeners::Listeners;
 use super::standby::{self, History, Hold, Responder};
 use super::{RetryReason, Start, StartFailure, bootstrap, listeners, peer_address};
 use crate::audit::Audit;
@@ -8,6 +9,7 @@ use crate::callbacks::NodeCallbacks;
 use crate::components::Components;
 use crate::config::ConfigError;
 use crate::credentials::{Credentials, load_auth};
+use crate::initial_policy::InitialPolicy;
 use crate::memory::{self, MemoryLimit};
 use crate::peer_service::LocalService;
 use crate::serving::Started;
@@ -28,12 +30,12 @@ use headwater_node_peer::{ClusterPeers, Watermarks};
 use headwater_node_recovery::starts::Starts;
 use headwater_node_stream::Streams;
 use headwater_node_subscriptions::{self as subscriptions, Subscriptions};
-use headwater_node_traces::Tracer;
+use headwater_node_traces::{Exporter, Tracer};
 use headwater_node_transport::{Resolver, Transport};
 use headwater_policy::Policies;
 use headwater_raft::{ClusterId, DataDir, DirError, Metadata, StartError};
-use headwater_store::Store;
 use headwater_store::internal::Stores;
+use headwater_store::{Generation, Store};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -109,7 +111,7 @@ pub(crate) async fn run_stages(
     }
 
     initial_policy.is_founder = dir.is_founder() || startup.settings.mode().restores_itself();
-    // A restore has fenced all other processes, whatever their clocks said.
+    // A restore has fenced all other processes. Take an epoch above theirs, in case their clocks were ahead.
     let epoch = restored.map_or(epoch, |restored| epoch.max(Epoch(restored.highest.0 + 1)));
     let member = match startup.start_raft(dir, &storage, epoch, start).await {
         Ok(member) => member,
@@ -121,10 +123,30 @@ pub(crate) async fn run_stages(
     let subscriptions = startup.subscriptions(&member, listeners.address.clone());
     let frontend = startup.start_frontend(&member, subscriptions.clone(), auth, tracer);
 
-    // Nothing fails any more: assemble the node.
-    let Startup { settings, env, credentials, mut tasks, .. } = startup;
+    let products = Products {
+        listeners,
+        resolver,
+        traces,
+        storage,
+        member,
+        subscriptions,
+        frontend,
+        responder: history.responder.clone(),
+    };
+    let may_have_displaced = restored.is_none_or(|restored| restored.had_live_session);
+    let origin = Origin { start, generation, epoch, may_have_displaced, initial_policy };
+    Ok(assemble(startup, products, origin))
+}
+
+/// Builds the node and starts its remaining tasks. Nothing can fail from here on.
+fn assemble(startup: Startup, products: Products, origin: Origin) -> Node {
+    let Startup { settings, env, credentials, nonce, mut tasks, .. } = startup;
+    let Products { listeners, resolver, traces, storage, member, subscriptions, frontend, responder } =
+        products;
+    let Origin { start, generation, epoch, may_have_displaced, initial_policy } = origin;
+
     let parts = Arc::new(Components {
-        node,
+        node: settings.node_id(),
         settings,
         env,
         metadata: member.metadata,
@@ -161,23 +183,17 @@ pub(crate) async fn run_stages(
     tasks.spawn(critical("diagnosis", admin_state.diagnosis.clone().monitor()));
     admin_state.attach_to(&listeners.admin);
 
-    Ok(Node {
+    Node {
         parts,
         client: listeners.client,
         epoch,
-        may_have_displaced: restored.is_none_or(|restored| restored.had_live_session),
-        started: Started {
-            start,
-            archiver,
-            audit,
-            responder: history.responder.clone(),
-            compiled: member.compiled,
-        },
+        may_have_displaced,
+        started: Started { start, archiver, audit, responder, compiled: member.compiled },
         initial_policy,
         tasks,
         traces,
         released: OnceLock::new(),
-    })
+    }
 }
 
 /// Responds to probes between two attempts, until the next one is due.
@@ -196,7 +212,7 @@ pub(crate) async fn stand_by(
 
     let mut tasks = JoinSet::new();
     let listeners = listeners::open(settings, env, &credentials, &mut tasks, sockets).await?;
-    // A platform must not retire the container that works for one that is held.
+    // A held container must not report that it has started, or the platform would retire the one that serves.
     if hold.is_none() {
         listeners.process.started.set();
     }
@@ -246,8 +262,29 @@ struct Member {
     compiled: Arc<Notify>,
 }
 
+/// What the stages have built for the node.
+struct Products {
+    listeners: Listeners,
+    resolver: Arc<Resolver>,
+    traces: Option<Exporter>,
+    storage: Storage,
+    member: Member,
+    subscriptions: Subscriptions,
+    frontend: Frontend,
+    responder: Option<Responder>,
+}
+
+/// How the node has started, which its first session depends on.
+struct Origin {
+    start: Start,
+    generation: Generation,
+    epoch: Epoch,
+    may_have_displaced: bool,
+    initial_policy: InitialPolicy,
+}
+
 impl Startup {
-    /// Before the restore, which can take longer than a standby waits.
+    /// Starts to answer standby containers. This precedes the restore, which can take longer than a standby waits.
     fn start_responder(&mut self, store: &Store, history: &History) -> Option<Responder> {
         if !self.settings.mode().is_container() {
             return None;
@@ -280,7 +317,8 @@ impl Startup {
         headwater_env::boxed(|| preparation.run(dir)).await
     }
 
-    /// Fails if another process has dropped a credential while this one was returning. All others are fenced by now.
+    /// Fails if a later process has dropped a credential while this one was starting again. All other processes are
+    /// fenced by now, so the result cannot change.
     async fn check_credentials(&self, store: &Store, history: &History) -> Result<(), StartFailure> {
         if history.is_fresh() {
             return Ok(());
@@ -498,7 +536,7 @@ fn load_credentials(settings: &Settings, env: &Env, history: &History) -> Result
     Ok(credentials)
 }
 
-/// Also returns whether the directory is damaged, which only a single node can make up for.
+/// Also returns whether the directory is damaged, which only a single node can recover from, by a restore.
 fn open_directory(
     env: &Env,
     settings: &Settings,
