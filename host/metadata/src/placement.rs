@@ -90,7 +90,8 @@ pub trait Placement: Send + Sync {
         Inputs::default()
     }
 
-    /// Names a stream's group. The error stands for the verdict on the stream. A wrapper must forward this method.
+    /// Names a stream's group. If that fails, the error is the verdict to use for the stream's placement. A wrapper
+    /// must forward this method.
     #[doc(hidden)]
     fn group(&self, _request: &GroupRequest<'_>) -> Result<Option<Arc<str>>, Verdict> {
         Ok(None)

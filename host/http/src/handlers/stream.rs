@@ -129,7 +129,7 @@ impl Handler<'_> {
         let appended = appended.map_err(|e| self.write_failed(e, Some(target)))?;
 
         let respond = if if_match.is_some() { data::appended_with_tag } else { data::appended };
-        // The first close wins.
+        // A repeated close reports the reason of the first one.
         let reason = if appended.duplicate { self.close_reason(target.id, appended.eof)? } else { reason };
         let mut response = respond(appended, &self.lineage(target), sends_data);
         data::add_close_reason(reason, &mut response);
@@ -362,7 +362,7 @@ impl Handler<'_> {
         Ok(response::empty(StatusCode::NO_CONTENT))
     }
 
-    /// Has the stream placed; see [`Streams::place`].
+    /// Requests an owner for the stream. See [`Streams::place`].
     pub async fn place(
         &self,
         target: &Target,
@@ -414,8 +414,8 @@ impl Handler<'_> {
         }
     }
 
-    /// The reason to report with a result that may say that the stream is closed. If this node has lost the stream
-    /// since, the request is routed again: no reason would mean an ordinary close.
+    /// Why the stream was closed, if `is_closed`. If this node has lost the stream meanwhile, the request is routed
+    /// again, because a client would take a missing reason for an ordinary close.
     pub(super) fn close_reason(&self, id: StreamId, is_closed: bool) -> Result<Option<CloseReason>, Failure> {
         if !is_closed {
             return Ok(None);
@@ -498,7 +498,7 @@ impl Handler<'_> {
     }
 }
 
-/// The content type of an append. That of its stream needs no validation.
+/// The content type of an append. It is validated only if it differs from the stream's.
 fn appended_type<'a>(requested: &'a HeaderMap, target: &Target) -> Result<Option<&'a str>, BadHeader> {
     match headers::single(requested, &header::CONTENT_TYPE)? {
         Some(given) if given == &*target.content_type => Ok(Some(given)),

@@ -36,7 +36,7 @@ impl Policies {
         self.active.load().as_ref().map(|active| active.entry.digest)
     }
 
-    /// Whether the policy that routes is only probed, because it keeps failing or is too slow.
+    /// Whether the routing policy is suspended, because it keeps failing or is too slow. It then gets only trial calls.
     pub fn routing_is_suspended(&self) -> bool {
         self.active.load().as_ref().is_some_and(|active| active.routing.is_suspended())
     }

@@ -24,7 +24,7 @@ use std::time::Duration;
 /// Whether the cluster acts on the result of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// It does, so a fault counts against the policy.
+    /// The cluster acts on it, so a fault counts against the policy.
     Live,
     /// The result is only reported or compared.
     DryRun,
@@ -36,11 +36,12 @@ impl Compiled {
     }
 }
 
-/// The other nodes have a result, so this one must compute it whatever that costs.
+/// Compiles a policy that a log entry needs. If that exceeds the limits, it tries again without them, because this node
+/// must reach the same result as the others.
 fn compile_for_apply(policy: Digest, component: &[u8]) -> Result<Code, CompileError> {
     match compile(component, Budget::URGENT) {
         Err(CompileError::TooCostly(why) | CompileError::Host(why)) => {
-            // If the kernel now kills the node for its memory, only this line explains it.
+            // Log first: if compiling exhausts the memory and the kernel kills the node, nothing else records why.
             tracing::warn!(
                 %policy, %why,
                 "compiling the policy in the node's own process, without limits, because the metadata log needs it"
@@ -75,7 +76,7 @@ impl Policies {
         result.unwrap_or_else(|missing| self.stop(policy, missing))
     }
 
-    /// Runs `call` if the policy is compiled. The error stands for its verdict.
+    /// Runs `call` if the policy is compiled. If it is not, or the call fails, the error is the verdict to use instead.
     fn run_for_plan<T>(
         &self,
         purpose: Purpose,
@@ -162,7 +163,7 @@ impl Policies {
     ) -> Result<Option<Arc<str>>, Fault> {
         let GroupRequest { policy, config, name } = *request;
         context::group(program, Limits::STANDARD, name).inspect_err(|fault| {
-            // Any placement of the stream repeats the call.
+            // Export the failure as a placement with made-up inputs. Any placement of this stream reproduces it.
             let proposer = NodeId(1);
             let subject = &Subject {
                 id: StreamId(1),
@@ -249,7 +250,7 @@ fn sleep_blocking(pause: Duration) {
     std::thread::sleep(pause);
 }
 
-/// Omits the compiler's message, which may differ between nodes.
+/// The fault of a policy that does not compile. It omits the compiler's message, which may differ between nodes.
 fn broken() -> Fault {
     Fault::of(Cause::Broken, "it cannot run in this version of headwater")
 }
@@ -315,7 +316,7 @@ impl Placement for Policies {
     }
 
     fn inputs(&self, policy: Digest, config: &Config) -> Inputs {
-        // The placement that follows reports the failure.
+        // Ignore a failure here, because the placement that follows fails too and reports it.
         self.run_for_apply(policy, config, |_, program| Ok(program.inputs())).unwrap_or_default()
     }
 
@@ -431,7 +432,7 @@ impl Placement for LivePlanner<'_> {
     }
 
     fn inputs(&self, policy: Digest, config: &Config) -> Inputs {
-        // The placement that follows counts the failure.
+        // Do not count a failure here, because the placement that follows fails too and counts it.
         Planner(self.0).inputs(policy, config)
     }
 

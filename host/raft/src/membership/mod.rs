@@ -56,7 +56,7 @@ pub(crate) async fn reconcile_loop(core: Arc<Core>) {
     let mut stop = core.stop.subscribe();
     // Poll often: with too few voters, losing one disk loses acknowledged writes.
     let pause = core.settings.raft_heartbeat;
-    // When this leader first saw each member. Stands in for the last response if there was none.
+    // When this leader first saw each member. A member that has never responded counts as silent since then.
     let mut since: BTreeMap<u64, Duration> = BTreeMap::new();
     let mut removed_since: BTreeMap<u64, Duration> = BTreeMap::new();
 
@@ -67,7 +67,7 @@ pub(crate) async fn reconcile_loop(core: Arc<Core>) {
             _ = stop.wait_for(|stop| *stop) => return,
         }
 
-        // A leader never demotes itself.
+        // A leader never demotes itself, so another member must lead first.
         if core.published.view().is_removed(core.me.node) && !is_joint(&core) {
             transfer_leadership(&core).await;
         }
@@ -96,7 +96,7 @@ pub(crate) async fn reconcile_loop(core: Arc<Core>) {
             plan(&members, core.me.member, core.settings.voters, core.settings.evict_after)
         };
 
-        // A change can take long, and a view keeps old metadata on the disk.
+        // Drop the view first, because a change can take long and a view keeps old metadata on the disk.
         drop(members);
         drop(view);
         if let Some(change) = due {

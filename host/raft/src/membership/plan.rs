@@ -9,7 +9,7 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MemberState<'a> {
     pub node: NodeId,
-    /// Empty if it is unknown.
+    /// Its node's zone, or empty if that is unknown.
     pub zone: &'a str,
     pub votes: bool,
     /// Its log has nearly caught up with the leader's.
@@ -22,8 +22,8 @@ pub(crate) struct MemberState<'a> {
     pub gone: bool,
     /// The process of this member is the registered session of its node.
     pub registered: bool,
-    /// Its session has ended, and the node has no other or one of a later process. For the leader itself: it
-    /// is stopping and needs a replacement voter.
+    /// Its process no longer serves: its session has ended, or a later process of its node has registered as another
+    /// member. The leader sets this for itself when it is stopping and needs a replacement voter.
     pub left: bool,
     /// Its process has announced that it stops.
     pub stopping: bool,
@@ -76,7 +76,8 @@ pub(crate) enum Change {
 
 /// A member counts as responding if its last response is more recent than this.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// A dead voter keeps its vote for two eviction timeouts, but no longer than this. A new node waits for that vote.
+/// A dead voter keeps its vote for two eviction timeouts, but no longer than this, because a new node may be waiting to
+/// take it.
 pub const MAX_RESTART_GRACE: Duration = Duration::from_secs(10);
 /// A learner is removed after this many eviction timeouts without a response.
 const LEARNER_REMOVAL_FACTOR: u32 = 12;
@@ -91,8 +92,8 @@ pub(crate) fn plan(
     evict_after: Duration,
 ) -> Option<Change> {
     let planner = Planner { members, me, evict_after };
-    // A leader without a quorum is itself partitioned, and its proposal could still apply after the partition
-    // heals.
+    // A leader without a quorum may be the one that is partitioned. It proposes nothing, because the change could
+    // still apply after the partition heals.
     if !has_majority(planner.members, |voter| planner.is_alive(voter)) {
         return None;
     }
@@ -117,7 +118,7 @@ fn has_majority(members: &MemberStates<'_>, matches: impl Fn(&MemberState<'_>) -
     count_voters(members, matches) * 2 > count_voters(members, |_| true)
 }
 
-/// Whether there is a quorum now, which the votes of nodes that are gone would prevent once another voter stops.
+/// Whether so many voters are gone that the others only just form a quorum, which one more stop would break.
 pub(super) fn gone_voters_prevent_a_stop(members: &MemberStates<'_>) -> bool {
     let all = count_voters(members, |_| true);
     let present = count_voters(members, |voter| !voter.gone);
@@ -164,7 +165,7 @@ impl Planner<'_> {
             // Raft cannot remove a voter directly.
             (true, true) => (is_dead || waits_to_exit).then_some(Change::Demote(old)),
             (true, false) if is_dead => Some(Change::Replace { old, new }),
-            // As a learner, it finds out that it may exit.
+            // Keep the predecessor as a learner, so that it still receives this change and knows that it may exit.
             (true, false) => waits_to_exit.then_some(Change::Swap { out: old, into: new }),
         }
     }
@@ -176,7 +177,8 @@ impl Planner<'_> {
         if count_voters(self.members, |_| true) == 2 {
             return voters.find(|(_, it)| is_leaving(it)).map(|(id, _)| Change::Demote(id));
         }
-        // Not earlier: until then, the return of a gone voter would make up for the crash of another.
+        // Demote a gone voter only once another voter stops. Until then it could return, and restore the quorum after
+        // a crash.
         let has_stopping_voter = count_voters(self.members, |it| is_leaving(it) && it.stopping) > 0;
         let is_due = has_stopping_voter
             && gone_voters_prevent_a_stop(self.members)
@@ -187,7 +189,8 @@ impl Planner<'_> {
     fn fill_vacancy(&self) -> Option<Change> {
         let is_second_voter = count_voters(self.members, |_| true) == 1;
         let is_fit = |learner: &MemberState<'_>| {
-            // The first voter cannot commit without the second. The end of a session shows that it leaves.
+            // Two voters can commit only together. The second must have a session, because the end of that session is
+            // how the leader learns to demote it in time.
             let is_dependable = learner.registered && learner.responds();
             self.may_get_vote(learner) && learner.stays() && (is_dependable || !is_second_voter)
         };

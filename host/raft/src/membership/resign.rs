@@ -21,15 +21,17 @@ pub(crate) const STOPPING_PATH: &str = "/stopping";
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a stopping process stays while its vote is needed. The leader may be starved of CPU.
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same when a later process of its node has replaced it. Its directory is about to be discarded.
+/// How long it stays if a later process of its node has replaced it. This is longer, because its directory is about to
+/// be discarded, and it could never vote again.
 const REPLACED_RESIGN_TIMEOUT: Duration = Duration::from_secs(60);
-/// The response to a heartbeat can end a session this long before the local view shows why.
+/// How long to wait for the local view to show the replacement that the response to a heartbeat has reported.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Raft heartbeat intervals that a notice may take.
 const NOTICE_INTERVALS: u32 = 5;
 
-/// A process has been asked to stop. The metadata does not show that if it has no session, or keeps its streams.
+/// Tells the other members that a process has been asked to stop. They cannot see that in the metadata if the process
+/// has no session, or keeps its streams.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct StopNotice {
     peer: Peer,
@@ -48,13 +50,13 @@ impl StopNotices {
         notices.insert(notice.peer.member, notice);
     }
 
-    /// Whether the member's latest process has sent one.
+    /// Whether the member's latest process has sent a notice.
     pub(super) fn is_stopping(&self, core: &Core, member: u64) -> bool {
         let Some(process) = self.0.lock().get(&member).map(|notice| notice.peer.epoch) else { return false };
         core.transport.book().get(member).is_some_and(|latest| latest.epoch == process)
     }
 
-    /// Whether the process of this session has sent one.
+    /// Whether the process of this session has sent a notice.
     pub fn has_ended(&self, session: Session) -> bool {
         self.0.lock().values().any(|notice| notice.session == Some(session))
     }
@@ -67,9 +69,9 @@ pub(crate) async fn announce_stop(core: &Core, session: Option<Session>) {
     let swapped = async {
         join_all(core.members().others(core.me.member).map(|member| notify(core, member, &notice))).await;
         while has_successor(core) {
-            // A leader never demotes itself.
+            // A leader never demotes itself, so another member must lead first.
             transfer_leadership(core).await;
-            // The leader may have changed. One that rejects the notice makes no swap.
+            // Repeat the notice, because the leader may have changed. A leader that rejects it will not move the vote.
             if let Some(leader) = core.leader().filter(|leader| *leader != core.me.member)
                 && let Err(PeerError::Refused { .. }) = notify(core, leader, &notice).await
             {
@@ -147,8 +149,8 @@ fn is_needed(core: &Core) -> bool {
         && (voting <= 2 || is_joint(core) || (is_stopping && gone_voters_prevent_a_stop(&members)))
 }
 
-/// Whether a member is an earlier process of this node. Once this one's session has ended, nothing else shows that it
-/// has left.
+/// Whether a member is an earlier process of this node. After this process's session has ended, the metadata no longer
+/// shows that the earlier one has left.
 fn is_predecessor(core: &Core, member: u64) -> bool {
     core.transport
         .book()
@@ -188,7 +190,7 @@ pub(crate) async fn resign(core: &Arc<Core>, ended: Option<RetiredBy>) {
             core.env.clock.sleep(POLL_INTERVAL).await;
         }
     };
-    // The successor of a single node can restore instead.
+    // A single node need not wait long, because its successor can restore the cluster without this vote.
     let timeout =
         if awaits_successor && !core.settings.single_node { REPLACED_RESIGN_TIMEOUT } else { RESIGN_TIMEOUT };
     if core.env.timeout(timeout, resigned).await.is_none() {

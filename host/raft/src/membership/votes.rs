@@ -43,7 +43,7 @@ impl LostVoters {
         }
     }
 
-    /// Their nodes.
+    /// The nodes of these voters.
     pub fn nodes(&self) -> &BTreeSet<NodeId> {
         &self.nodes
     }
@@ -93,7 +93,8 @@ impl Metadata {
     }
 }
 
-/// Whether some voter is stopping, or seems to be dead. This process has contacted each registered one at startup.
+/// Whether some voter is stopping, or seems to be dead. A voter that has never responded counts as dead, because this
+/// process has contacted each registered one at startup.
 fn has_absent_voter(core: &Core) -> bool {
     let view = core.published.view();
     let (voters, _) = list(core);

@@ -59,7 +59,7 @@ impl Start {
 pub enum StartFailure {
     /// No further attempt can succeed.
     Failed(NodeError),
-    /// The same for a restore, for which the public `NodeError` has no variant.
+    /// A restore has failed for good. The public `NodeError` has no variant for that.
     NotRestored(anyhow::Error),
     /// Another process has started or answered since this one decided to restore.
     Preempted,

@@ -128,7 +128,7 @@ impl Inner {
         };
 
         let is_placed = defaults.added.open_on_create && fork.is_none() && !create.eof;
-        // An earlier version has no default to opt out of.
+        // Before cluster version 20 there is no default close timer, so `Never` means the same as `Default`.
         if closing.after == CloseAfter::Never && self.log.view().version() < V20 {
             closing.after = CloseAfter::Default;
         }

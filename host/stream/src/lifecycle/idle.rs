@@ -1,5 +1,5 @@
-//! Decides when a stream that is not in use is released. Every node holds memory for it until then, and placement
-//! counts it.
+//! Releases streams that are not in use. While a stream is open, every node holds memory for it, and placement
+//! counts it as load.
 
 use super::evict::least_recently_used;
 use crate::Inner;
@@ -95,7 +95,7 @@ impl IdleRelease {
     }
 
     fn idle_timeout(&self, stream: &OpenStream) -> Duration {
-        // Before the regular commit, a release would cost a write to the store.
+        // Wait until the close is committed, because an earlier release would cost an extra write to the store.
         if stream.published().committed_eof {
             self.inner.settings.finished_close
         } else if stream.usage.is_unused() {
@@ -105,7 +105,7 @@ impl IdleRelease {
         }
     }
 
-    /// The streams to release for a node that is low on memory. It asks again if they are not enough.
+    /// The streams to release for a node that is low on memory. That node asks again if it is still low afterwards.
     fn dispensable(&self) -> Vec<Arc<OpenStream>> {
         let mut oldest = least_recently_used(&self.inner.registry, self.inner.registry.len().div_ceil(4));
         let now = self.inner.env.clock.monotonic();

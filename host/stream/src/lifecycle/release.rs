@@ -155,10 +155,11 @@ impl Inner {
         Err(StreamError::unavailable("the stream could not be released"))
     }
 
-    /// Expresses the last touch in cluster time, and returns the state of the close timer. Other nodes go by these.
+    /// Expresses the last touch in cluster time, and returns the state of the close timer. The next owner
+    /// computes the expiry and the timeout from them.
     async fn date_uses(&self, stream: &OpenStream) -> Result<Option<Renewal>, StreamError> {
         let renewal = self.timer_renewal(stream).await?;
-        // Live readers reach the next owner only later.
+        // Count the live readers as a use now, because they take some time to reach the next owner.
         self.renew(stream);
         if stream.usage.is_undated() && expiry::is_renewed_by_reads(stream.expiry) {
             stream.usage.date(self.wait_cluster_ms(self.deadline()).await?);

@@ -137,7 +137,7 @@ impl Eraser<'_> {
             let mut unread = Unread { lost: &mut lost, skipped: BTreeSet::new() };
             let mut idle_rounds = 0;
             while idle_rounds < MAX_IDLE_ROUNDS {
-                // Otherwise these runs would keep their objects.
+                // First drop the runs that trims and deletions have left, because they still refer to their objects.
                 while self.maintenance.drop_runs().await? {}
                 let before = self.progress.rewritten;
                 let round = self.round(&mut unread).await?;

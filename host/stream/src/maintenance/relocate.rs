@@ -47,7 +47,7 @@ pub(super) enum Packing {
 /// The objects that a pass could not read.
 pub(super) struct Unread<'a> {
     pub lost: &'a mut BTreeSet<ObjectKey>,
-    /// Those that are only unavailable.
+    /// Objects that are not lost, but could not be read this time.
     pub skipped: BTreeSet<ObjectKey>,
 }
 

@@ -59,12 +59,9 @@ impl Maintenance {
     /// Reads a batch and reports what is lost. The caller holds `rewrite_lock` until it has dropped the bytes.
     pub(super) async fn read_bytes(&self, batch: Vec<(StreamId, Piece)>) -> Vec<Result<Bytes, ReadError>> {
         let (ids, pieces): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
-        let results = object::read_pieces(
-            &self.inner.stores.main,
-            &pieces,
-            self.inner.stores.main.memory().rewrites() / 4,
-        )
-        .await;
+        let store = &self.inner.stores.main;
+        let results = object::read_pieces(store, &pieces, store.memory().rewrites() / 4).await;
+
         let mut lost = Vec::new();
         for ((id, piece), result) in ids.into_iter().zip(pieces.iter().copied()).zip(&results) {
             lost.extend(result.as_ref().err().filter(|it| it.is_loss()).map(|it| (id, piece, it.clone())));

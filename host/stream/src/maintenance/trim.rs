@@ -91,12 +91,11 @@ impl Maintenance {
                     self.inner.confirm_ownership(in_use.stream()).await?;
                     return Err(StreamError::BeyondTail { tail });
                 }
-                self.inner.wait_committed(in_use.stream(), start, deadline).await.map_err(
-                    |error| match error {
-                        AttemptError::Retry => changed(),
-                        AttemptError::Failed(error) => error,
-                    },
-                )?;
+                match self.inner.wait_committed(in_use.stream(), start, deadline).await {
+                    Ok(()) => {}
+                    Err(AttemptError::Retry) => return Err(changed()),
+                    Err(AttemptError::Failed(error)) => return Err(error),
+                }
             }
         }
 
