@@ -75,6 +75,7 @@ const TARGET_ALIASES: &[(&str, &str)] = &[
     ("_stream::trim", "_stream::maintenance::trim"),
     ("_stream::compact", "_stream::maintenance::compact"),
     ("_stream::relocate", "_stream::maintenance::relocate"),
+    ("headwater_store::versioning", "headwater_store::store::versioning"),
     ("_policy::code::kept", "_policy::code::cache"),
     ("_raft::agreement", "_raft::consistency"),
 ];
@@ -94,6 +95,7 @@ mod tests {
             ("headwater_node::http=debug", "headwater_node_http=debug"),
             ("headwater_node::node::belong=off", "headwater_node_server::start::bootstrap=off"),
             ("headwater_node::stream::commit", "headwater_node_stream::write::commit"),
+            ("headwater_store::versioning=off", "headwater_store::store::versioning=off"),
         ] {
             assert_eq!(expand_targets(released), current);
             assert_eq!(expand_targets(current), current);
