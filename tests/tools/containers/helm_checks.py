@@ -168,6 +168,9 @@ def restore(namespace: Namespace) -> None:
     """Two of three volumes are lost. The operator runs the Job too early, and every step twice."""
     with producing(install_release(namespace)) as producer:
         wait_healthy(namespace)
+        run_job(namespace, "in use by another process. Nothing was changed. Scale to zero first")
+        namespace.kubectl("delete", "job/headwater-restore", "--cascade=foreground")
+
         namespace.kubectl("delete", "pvc", "data-headwater-1", "data-headwater-2", "--wait=false")
         namespace.kubectl("delete", "pods", "-l", NODES, "--grace-period=0", "--force")
         wait_for_log(namespace, "headwater-2", "docs/kubernetes.md#restore")
