@@ -94,6 +94,7 @@ fn the_cluster_pages_work_with_postgresql() {
         // This server already has the user and the database.
         let database = Postgres::start().await?;
         let page = without_block(CHOOSING_A_STORE, "sql")?;
+        let page = without_block(&page, "promql")?;
         let page = replace(&page, "change me", postgres::PASSWORD)?;
         let page = replace(&page, ":5432/", &format!(":{}/", database.port()))?;
 
