@@ -1,6 +1,8 @@
 """`read`."""
 
 import asyncio
+import gc
+import os
 from collections.abc import AsyncIterator
 
 import httpx
@@ -140,6 +142,39 @@ async def test_leaving_or_cancelling_closes_the_connection(
     with pytest.raises(asyncio.CancelledError):
         await reading
     assert responses[-1].is_closed
+
+
+async def test_a_cancel_at_any_step_of_connecting_leaves_no_socket(streams: AsyncHeadwater, name: str) -> None:
+    async def count_open_files() -> int:
+        gc.collect()
+        await streams.history(name)
+        return len(os.listdir("/dev/fd"))
+
+    await streams.create(name)
+    before = await count_open_files()
+
+    for turns in [*range(40)] * 5:
+        reading = asyncio.create_task(stored(streams, name))
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        reading.cancel()
+        await asyncio.wait([reading])
+    assert await count_open_files() <= before
+
+
+def test_an_unfinished_read_ends_quietly_with_the_event_loop(
+    url: str, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def main() -> AsyncIterator[object]:
+        async with AsyncHeadwater(url, token=TOKEN) as streams:
+            await streams.create(name)
+            await streams.append(name, 1)
+            messages = aiter(streams.read(name))
+            assert await anext(messages) == 1
+            return messages
+
+    asyncio.run(main())
+    assert not caplog.records
 
 
 async def test_more_readers_than_httpx_allows_do_not_block_a_write(streams: AsyncHeadwater, name: str) -> None:

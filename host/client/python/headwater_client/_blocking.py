@@ -231,7 +231,7 @@ class Reader(Position):
     def __iter__(self) -> Iterator[Any]:
         background = self._client._background()
         # When it is dropped, the event loop closes it and its connection.
-        batches = self._reader._follow(self.offset)
+        batches = self._reader._follow(self.offset, lambda batch: [batch])
         while (batch := self._next_batch(background, batches)) is not None:
             for message in self._deliver(batch):
                 yield message

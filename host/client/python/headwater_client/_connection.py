@@ -290,7 +290,7 @@ class Connection:
             )
             response = await _send_with_connect_timeout(http, message, self._connect_timeout)
         except BaseException:
-            await self._pool.release(http)
+            await self._pool.discard(http)
             raise
         response.extensions["headwater_http"] = http
         self._identify(url, response)

@@ -40,8 +40,13 @@ class Pool:
         oldest, idle_since = self._idle[0]
         if time.monotonic() - idle_since > IDLE_SECONDS:
             self._idle.popleft()
-            self._clients.remove(oldest)
-            await oldest.aclose()
+            await self.discard(oldest)
+
+    async def discard(self, client: httpx.AsyncClient) -> None:
+        """If a request is cancelled just after connecting, httpx neither reuses nor closes that connection."""
+        if client in self._clients:
+            self._clients.remove(client)
+            await client.aclose()
 
     async def aclose(self) -> None:
         self._is_closed = True

@@ -2,9 +2,8 @@
 
 import asyncio
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
-from contextlib import aclosing
-from typing import Any
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from typing import Any, TypeVar
 
 import httpx
 
@@ -12,6 +11,8 @@ from ._connection import Connection, Request
 from ._errors import HeadwaterError, invalid_argument
 from ._events import Batch, EventParser
 from ._types import Reason
+
+T = TypeVar("T")
 
 _RECONNECT_INTERVAL = 0.25
 
@@ -52,19 +53,22 @@ class AsyncReader(Position):
         self._wait_for = wait_for
         self._is_creating = is_creating
 
-    async def __aiter__(self) -> AsyncIterator[Any]:
-        async with aclosing(self._follow(self.offset)) as batches:
-            async for batch in batches:
-                for message in self._deliver(batch):
-                    yield message
+    def __aiter__(self) -> AsyncIterator[Any]:
+        # A generator around this one would close it a second time when the event loop ends, which is an error.
+        return self._follow(self.offset, self._deliver)
 
-    def _follow(self, position: str) -> AsyncGenerator[Batch, None]:
-        return _follow(self._connection, self._path, position, self._wait_for, self._is_creating)
+    def _follow(self, position: str, unpack: Callable[[Batch], Iterable[T]]) -> AsyncIterator[T]:
+        return _follow(self._connection, self._path, position, self._wait_for, self._is_creating, unpack)
 
 
 async def _follow(
-    connection: Connection, path: str, position: str, wait_for: float, is_creating: Callable[[str], bool]
-) -> AsyncGenerator[Batch, None]:
+    connection: Connection,
+    path: str,
+    position: str,
+    wait_for: float,
+    is_creating: Callable[[str], bool],
+    unpack: Callable[[Batch], Iterable[T]],
+) -> AsyncIterator[T]:
     offset, _ = _parse_offset(position)
     query = {"offset": offset, "live": "sse"}
     # Any other offset proves that the stream has existed.
@@ -93,7 +97,8 @@ async def _follow(
             async for chunk in response.aiter_bytes():
                 await connection.reads.enter()
                 for batch in parser.feed(chunk):
-                    yield batch
+                    for item in unpack(batch):
+                        yield item
                     if batch.reason is not None:
                         return
             if batch is None:
