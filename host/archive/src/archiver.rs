@@ -144,8 +144,13 @@ async fn ask_leader(writer: &Writer, target: u64) -> u64 {
 async fn write_locally(writer: &Writer, target: u64, grace: Duration, pacer: &mut Pacer) -> u64 {
     let env = writer.archive.store.env();
     let mut backoff = backoff();
+    if !grace.is_zero() {
+        // Once this node leads, it has nobody to wait for, and the other nodes wait for it.
+        env.timeout(grace, writer.source.elected()).await;
+    }
+
     // A segment takes all entries that are applied by then.
-    let delay = grace.max(pacer.allowed_at().saturating_sub(env.clock.monotonic()));
+    let delay = pacer.allowed_at().saturating_sub(env.clock.monotonic());
     if !delay.is_zero() {
         env.clock.sleep(delay).await;
     }

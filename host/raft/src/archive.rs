@@ -354,6 +354,18 @@ impl ArchiveSource {
         self.0.is_leader()
     }
 
+    /// Resolves when this member is the leader.
+    pub async fn elected(&self) {
+        let core = &self.0;
+        loop {
+            let leader = core.leader();
+            if leader == Some(core.me.member) {
+                return;
+            }
+            core.leader_changes(leader).await;
+        }
+    }
+
     /// Asks the leader, if that is another member, to archive up to `index`. Returns the archived index.
     pub async fn ask_leader(&self, index: u64) -> Option<u64> {
         let core = &self.0;

@@ -8,7 +8,7 @@ use headwater_harness::eventually;
 use headwater_harness::http::Request;
 use headwater_store::testing::{Fault, Op};
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 impl Cluster {
     pub fn block_archive(&self) {
@@ -318,6 +318,26 @@ fn the_archive_is_pruned() {
         .await?;
         cluster.rebuild().await?;
         ensure!(cluster.api(1).streams("/").await?.len() == CREATES);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_new_leader_archives_the_creates_that_waited_for_the_old_one() {
+    // On a bucket, the creates of a cluster wait for the archive instead of their node's WAL.
+    scenario_on(Wal::Objects, async |cluster| {
+        cluster.start_three(5).await?;
+        let client = cluster.client();
+        let leader = cluster.wait_for_leader().await;
+        cluster.faults_of(leader).one_in(1, Op::Put, "meta/", Fault::Hang);
+
+        let followers = [next(leader), next(next(leader))];
+        let mut creates = try_join_all(followers.map(|node| client.create(url(node, &format!("/{node}")))));
+        ensure!(timeout(Duration::from_millis(100), &mut creates).await.is_err(), "the creates did not wait");
+
+        // A follower gives the leader a second before it writes the archive itself.
+        cluster.power_cut(leader);
+        timeout(Duration::from_millis(600), creates).await.context("the new leader waited too")??;
         Ok(())
     });
 }
