@@ -4,6 +4,7 @@ use super::proxy::{Loss, Proxy};
 use super::{Process, expect_log, headwater, one_node};
 use headwater_harness::run;
 use std::ops::Range;
+use std::time::Duration;
 
 const LOSSES: [Loss; 3] = [Loss::Disconnect, Loss::BadGateway, Loss::Silence];
 
@@ -94,6 +95,30 @@ fn the_404_of_a_proxy_loses_no_line() {
         reader.exits(0).await?;
         assert_eq!(reader.stdout(), lines(0..30));
         Ok(())
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn the_close_of_lines_outlasts_the_retries_of_a_command() {
+    run(async {
+        let cluster = one_node().await?;
+        let proxy = Proxy::start(&cluster.node(1).base()).await?;
+        headwater(&cluster, "create /lines", 0).await?;
+        let mut writer =
+            Process::start(&cluster, &format!("append /lines --lines --close --url {}", proxy.url))?;
+        writer.write("one\n").await?;
+        expect_log(&cluster, "/lines", "one\n", "open").await?;
+
+        proxy.set_route(false);
+        drop(writer.child.stdin.take());
+        proxy.has_affected("POST /lines ", 1).await?;
+        // Other commands retry for 30 s.
+        tokio::time::sleep(Duration::from_secs(35)).await;
+        proxy.set_route(true);
+
+        writer.exits(0).await?;
+        expect_log(&cluster, "/lines", "one\n", "completed").await
     });
 }
 

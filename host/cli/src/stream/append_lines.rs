@@ -19,6 +19,8 @@ use tokio_util::sync::CancellationToken;
 
 /// How long the input is still read after a signal, which its writer has probably received too.
 const INPUT_GRACE: Duration = Duration::from_secs(3);
+/// How long the close is retried, which is as long as the lines are.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(600);
 /// A close timer is renewed this many times within its limit.
 const RENEWALS_PER_LIMIT: u32 = 4;
 
@@ -45,7 +47,7 @@ pub async fn append_lines(
         store_lines(lines, &producer).await?;
         let signal = stop.signal().await;
         if close {
-            lifecycle::close(&stream, reason.or(signal.map(|_| CloseReason::Stopped))).await?;
+            close_after_outages(env, &stream, reason.or(signal.map(|_| CloseReason::Stopped))).await?;
         }
         anyhow::Ok(signal)
     };
@@ -60,6 +62,17 @@ pub async fn append_lines(
         }
     };
     Ok(signal.map_or(ExitCode::SUCCESS, signals::exit_by))
+}
+
+async fn close_after_outages(env: &Env, stream: &Stream, reason: Option<CloseReason>) -> Result<()> {
+    let closing = retry_outages(env, || stream.close_with(reason.clone()));
+    let Some(closure) = env.timeout(CLOSE_TIMEOUT, closing).await else {
+        bail!(
+            "cannot close the stream: the server is unavailable; all lines are stored, so run `headwater close`"
+        );
+    };
+    lifecycle::report_closure(reason, closure?);
+    Ok(())
 }
 
 /// Ends the input some time after a signal, and resolves when the time for storing it has passed too.

@@ -2,7 +2,7 @@
 
 use crate::paths;
 use anyhow::bail;
-use headwater_client::{CloseReason, CreateOptions, Expiry, Stream};
+use headwater_client::{CloseReason, Closure, CreateOptions, Expiry, Stream};
 use headwater_env::Env;
 use headwater_node_protocol::time;
 
@@ -48,6 +48,12 @@ pub async fn renew(stream: &Stream) -> anyhow::Result<()> {
 
 pub async fn close(stream: &Stream, reason: Option<CloseReason>) -> anyhow::Result<()> {
     let closure = stream.close_with(reason.clone()).await?;
+    report_closure(reason, closure);
+    Ok(())
+}
+
+/// Prints how a stream has ended, and warns if that was not for the given `reason`.
+pub fn report_closure(reason: Option<CloseReason>, closure: Closure) {
     note!("next offset {}; {}", closure.next_offset, describe_closure(closure.reason.as_ref()));
     match (reason, closure.reason) {
         (Some(_), None) => {
@@ -60,7 +66,6 @@ pub async fn close(stream: &Stream, reason: Option<CloseReason>) -> anyhow::Resu
         }
         _ => {}
     }
-    Ok(())
 }
 
 pub fn describe_closure(reason: Option<&CloseReason>) -> String {
