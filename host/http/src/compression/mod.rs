@@ -15,7 +15,7 @@ use crate::etag;
 use body::Compressor;
 use encoder::Encoder;
 use headwater_env::Env;
-use http::{HeaderValue, Response, StatusCode, Version, header, request};
+use http::{HeaderValue, Response, StatusCode, header, request};
 use negotiate::Coding;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -53,8 +53,7 @@ impl Compression {
 
         let length =
             head.headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
-        let is_eligible =
-            head.status == StatusCode::OK && length >= Some(MIN_LENGTH) && is_supported(request);
+        let is_eligible = head.status == StatusCode::OK && length >= Some(MIN_LENGTH);
         let Some(coding) = Coding::preferred(&request.headers).filter(|_| is_eligible) else {
             return Response::from_parts(head, body);
         };
@@ -84,9 +83,4 @@ impl Compression {
         let encoder = Encoder::new(coding).ok()?;
         Some(Compressor { encoder, _memory, threads: self.threads.clone(), env: self.env.clone() })
     }
-}
-
-/// HTTP/1.0 has no chunked coding, so without a length an aborted response would look complete.
-pub fn is_supported(request: &request::Parts) -> bool {
-    request.version >= Version::HTTP_11
 }

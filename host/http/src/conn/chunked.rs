@@ -1,18 +1,25 @@
 //! Keeps `Connection: close` off chunked responses. Pure.
 //!
 //! With that header, Node's `fetch` takes the end of the connection for the end of the body, and so a part for the
-//! whole. hyper adds it whenever it will close, for example because the client asked for that or the node is stopping.
-//! So `socket.rs` replaces it in hyper's output.
+//! whole. Without it, most clients send their next request into the closing connection. So a response has a length if
+//! it is known to be the last. That leaves a node that stops meanwhile, where `socket.rs` replaces hyper's header.
 
 use crate::response::EVENT_STREAM;
 use bytes::Bytes;
-use http::{Response, header};
+use headwater_node_protocol::fields;
+use http::{HeaderMap, Response, Version, header};
 use http_body::Body;
 use memchr::memmem;
 
 const CLOSE: &[u8] = b"\r\nconnection: close\r\n";
-/// Tells clients not to reuse the connection, and has no effect on how they find the end of the body.
+/// Tells Node not to reuse the connection, and has no effect on how it finds the end of the body.
 const NO_REUSE: &[u8] = b"\r\nkeep-alive: timeout=0\r\n";
+
+/// Whether the response to a request must have a length, because HTTP/1.0 has no chunks or the client asks for a close.
+pub fn needs_length(version: Version, headers: &HeaderMap) -> bool {
+    let is_close = |option: &[u8]| option.eq_ignore_ascii_case(b"close");
+    version < Version::HTTP_11 || fields::list(headers, header::CONNECTION).any(is_close)
+}
 
 /// Whether a response lacks a length and is not SSE. There, the header makes the official client resume after a crash.
 #[inline]

@@ -3,7 +3,7 @@
 //! Start at `listener`, which accepts a connection and passes it to `connection`.
 
 mod activity;
-mod chunked;
+pub mod chunked;
 pub mod connection;
 pub mod executor;
 pub mod framing;

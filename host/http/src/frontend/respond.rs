@@ -4,7 +4,9 @@ use super::Frontend;
 use super::detach::DetachOnDrop;
 use crate::body::Body;
 use crate::capacity::memory::Pressure;
+use crate::capacity::overload::ClientConnection;
 use crate::capacity::{Abort, RequestCharge};
+use crate::conn::chunked;
 use crate::error::Problem;
 use crate::exchange::Exchange;
 use crate::handlers::{batch, live};
@@ -50,7 +52,7 @@ impl Frontend {
         mut charge: Option<Box<RequestCharge>>,
     ) -> Response<Body> {
         let is_admitted = charge.as_deref_mut().is_none_or(RequestCharge::start);
-        let (head, body) = request.into_parts();
+        let (mut head, body) = request.into_parts();
         // The request is a part of a larger message: a client's batch, or a peer's channel.
         let is_embedded = !matches!(body, Source::Wire(_));
         let present = Present::of(&head.headers);
@@ -73,6 +75,9 @@ impl Frontend {
                 return response;
             }
             count(&self.shared.counters.requests);
+            if head.method == Method::GET {
+                self.keep_length_if_closing(&mut head);
+            }
         }
 
         let mut observation = Observation::start(&self.shared.env, self.shared.tracer.as_ref(), &head, &id);
@@ -177,12 +182,15 @@ impl Frontend {
         self.count_response(sender, response.status());
 
         let is_read = head.method == Method::GET && !response.status().is_client_error();
-        let is_crowding = is_read && self.close_if_crowding();
+        // A compressed response cannot announce a close, which is then left to the next read.
+        let can_announce_close = || head.version >= Version::HTTP_2 || !chunked::must_hide_close(response);
+        let is_crowding = is_read && can_announce_close() && self.close_if_crowding();
         // An SSE client may have vanished, so do not keep its connection.
         let is_sse = is_read
             && response.headers().get(header::CONTENT_TYPE) == Some(&response::EVENT_STREAM)
             && wants_events(head);
-        let is_displaced = exchange.reader.as_ref().is_some_and(|reader| reader.is_displaced());
+        let is_displaced =
+            exchange.reader.as_ref().is_some_and(|reader| reader.is_displaced()) && can_announce_close();
         if (is_sse || is_displaced || is_crowding) && head.version < Version::HTTP_2 {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
@@ -247,16 +255,28 @@ impl Frontend {
         }
     }
 
+    /// Turns off compression, here and on the owner, for the last read of an HTTP/1 connection. See [`chunked`].
+    fn keep_length_if_closing(&self, head: &mut request::Parts) {
+        let is_crowding = head.version < Version::HTTP_2 && self.crowding_connection().is_some();
+        if is_crowding || chunked::needs_length(head.version, &head.headers) {
+            head.headers.remove(header::ACCEPT_ENCODING);
+        }
+    }
+
     /// Closes the connection of a reader if it takes the room of a writer. Returns whether it does.
+    fn close_if_crowding(&self) -> bool {
+        let Some(connection) = self.crowding_connection() else { return false };
+        connection.close.notify_one();
+        true
+    }
+
+    /// This request's connection, if it takes the room of a writer.
     ///
     /// A client that was there before the node became crowded keeps its connection, because it might not get another.
-    fn close_if_crowding(&self) -> bool {
-        let Some(connection) = &self.connection else { return false };
+    fn crowding_connection(&self) -> Option<&ClientConnection> {
+        let connection = self.connection.as_deref()?;
         let is_crowding = connection.is_reserved.load(Relaxed) && self.shared.crowded(connection).is_some();
-        if is_crowding {
-            connection.close.notify_one();
-        }
-        is_crowding
+        is_crowding.then_some(connection)
     }
 }
 

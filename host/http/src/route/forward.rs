@@ -150,8 +150,6 @@ pub fn passed_on(head: &request::Parts) -> impl Iterator<Item = (&HeaderName, &H
     head.headers.iter().filter(move |(name, _)| match name.as_str() {
         "connection" | "keep-alive" | "proxy-connection" | "te" | "trailer" | "transfer-encoding"
         | "upgrade" | "expect" => false,
-        // The owner cannot see the client's HTTP version.
-        "accept-encoding" if !crate::compression::is_supported(head) => false,
         name => {
             let mut named = names_others.then(|| fields::list(&head.headers, header::CONNECTION));
             !named.iter_mut().flatten().any(|named| named.eq_ignore_ascii_case(name.as_bytes()))

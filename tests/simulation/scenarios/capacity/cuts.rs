@@ -43,24 +43,25 @@ async fn send(cluster: &Cluster, node: u64, request: impl AsRef<[u8]>) -> Result
     Ok(socket)
 }
 
-/// Reads a chunked response that is the last of its connection, and does not announce that.
-async fn last_chunked_body(socket: &mut Socket) -> Result<Vec<u8>> {
+/// Reads a response that has a length, and announces the close that follows it.
+async fn last_body(socket: &mut Socket) -> Result<String> {
     let head = socket.head().await?;
-    ensure!(head.status == 200 && head.header("transfer-encoding") == Some("chunked"), "{head:?}");
-    ensure!(
-        head.header("connection").is_none() && head.header("keep-alive") == Some("timeout=0"),
-        "{head:?}"
-    );
+    ensure!(head.status == 200 && head.header("content-length").is_some(), "{head:?}");
+    ensure!(head.header("connection") == Some("close"), "{head:?}");
 
     let body = socket.body(&head).await?;
     ensure!(socket.closes().await && socket.unread().is_empty(), "the connection stayed open");
-    Ok(body)
+    Ok(String::from_utf8(body)?)
 }
 
-async fn expect_last_compressed_text(socket: &mut Socket) -> Result<()> {
-    let body = last_chunked_body(socket).await?;
+async fn expect_compressed_text(socket: &mut Socket) -> Result<Head> {
+    let head = socket.head().await?;
+    ensure!(head.status == 200 && head.header("transfer-encoding") == Some("chunked"), "{head:?}");
+    ensure!(head.header("connection").is_none(), "{head:?}");
+
+    let body = socket.body(&head).await?;
     ensure!(std::io::read_to_string(GzDecoder::new(&body[..]))? == text());
-    Ok(())
+    Ok(head)
 }
 
 async fn follow(cluster: &Cluster, node: u64, target: &str) -> Result<Reader> {
@@ -81,58 +82,81 @@ async fn ends_cleanly(reader: &mut Reader) -> Result<bool> {
 }
 
 #[test]
-fn a_compressed_read_never_announces_a_close() {
+fn a_read_that_asks_for_a_close_is_not_compressed() {
+    scenario(async |cluster| {
+        start(cluster).await?;
+        create(cluster, OWNER, "/text", "text/plain", text()).await?;
+
+        for node in [OWNER, RELAY] {
+            let reads = [request("GET", "/text", &[GZIP], b""), request("GET", "/text", &[GZIP, CLOSE], b"")];
+            let mut socket = send(cluster, node, reads.concat()).await?;
+            expect_compressed_text(&mut socket).await?;
+            ensure!(last_body(&mut socket).await? == text());
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_node_that_stops_during_a_compressed_read_does_not_announce_the_close() {
     scenario(async |cluster| {
         start(cluster).await?;
         create(cluster, OWNER, "/text", "text/plain", text()).await?;
         create(cluster, OWNER, "/events", "text/event-stream", text()).await?;
 
-        for node in [OWNER, RELAY] {
-            for stream in ["/text", "/events"] {
-                let read = request("GET", stream, &[GZIP, CLOSE], b"");
-                expect_last_compressed_text(&mut send(cluster, node, read).await?).await?;
-            }
-
-            // The first response has a length, and keeps its connection.
-            let reads = [request("GET", "/text", &[], b""), request("GET", "/text", &[GZIP, CLOSE], b"")];
-            let mut socket = send(cluster, node, reads.concat()).await?;
-            let head = socket.head().await?;
-            ensure!(socket.body(&head).await? == text().as_bytes());
-            expect_last_compressed_text(&mut socket).await?;
-
-            let mut socket = send(cluster, node, request("GET", "/text", &[CLOSE], b"")).await?;
-            ensure!(socket.head().await?.header("connection") == Some("close"));
-        }
-
         // The node stops while it waits for the owner.
         cluster.world.delay("n1", "n2", Duration::from_millis(200));
-        let mut socket = send(cluster, RELAY, request("GET", "/text", &[GZIP], b"")).await?;
+        let mut sockets = Vec::new();
+        for stream in ["/text", "/events"] {
+            sockets.push(send(cluster, RELAY, request("GET", stream, &[GZIP], b"")).await?);
+        }
         sleep_ms(100).await;
         cluster.parts(RELAY).frontend.stop();
-        expect_last_compressed_text(&mut socket).await
+
+        for mut socket in sockets {
+            let head = expect_compressed_text(&mut socket).await?;
+            ensure!(head.header("keep-alive") == Some("timeout=0"), "{head:?}");
+            ensure!(socket.closes().await && socket.unread().is_empty(), "the connection stayed open");
+        }
+        Ok(())
     });
 }
 
 #[test]
-fn a_crowded_node_closes_after_a_compressed_read_without_announcing_it() {
+fn a_crowded_node_announces_every_close() {
     scenario(async |cluster| {
         start(cluster).await?;
-        create(cluster, OWNER, "/text", "text/plain", text()).await?;
+        create(cluster, OWNER, "/near", "text/plain", text()).await?;
+        create(cluster, RELAY, "/far", "text/plain", text()).await?;
+        let read = |stream| request("GET", stream, &[GZIP], b"");
 
         // The share for connections holds 341.
         let mut readers = Vec::new();
         for _ in 0..350 {
-            readers.push(stall(cluster, OWNER, "/text?offset=now&live=sse").await?);
+            readers.push(stall(cluster, OWNER, "/near?offset=now&live=sse").await?);
         }
         set_resident(cluster, 116).await?;
+        for stream in ["/near", "/far"] {
+            ensure!(last_body(&mut send(cluster, OWNER, read(stream)).await?).await? == text());
+        }
 
-        let read = request("GET", "/text", &[GZIP], b"");
-        expect_last_compressed_text(&mut send(cluster, OWNER, read).await?).await
+        // The node is crowded at the start of the connection and at the end of its first read, but not in between.
+        let mut socket = cluster.socket(OWNER, CLIENT_PORT).await?;
+        sleep_ms(10).await;
+        set_resident(cluster, 16).await?;
+        cluster.world.delay("n1", "n2", Duration::from_millis(300));
+        socket.send(read("/far")).await?;
+        sleep_ms(10).await;
+        set_resident(cluster, 116).await?;
+        expect_compressed_text(&mut socket).await?;
+        socket.send(read("/near")).await?;
+        ensure!(last_body(&mut socket).await? == text());
+        Ok(())
     });
 }
 
 #[test]
-fn the_results_of_a_batch_have_a_length_or_announce_no_close() {
+fn the_results_of_a_batch_have_a_length_if_the_connection_closes() {
     scenario(async |cluster| {
         start(cluster).await?;
         cluster.open_stream_on(OWNER, "/near").await?;
@@ -142,8 +166,7 @@ fn the_results_of_a_batch_have_a_length_or_announce_no_close() {
         let entry = |stream| json!({ "stream": stream, "headers": { "content-type": BINARY }, "text": "x" });
         let body = batches::body(&[entry("near"), entry("far")]);
         let batch = String::from_utf8(request("POST", "/__ds/appends", &[CLOSE], body.as_bytes()))?;
-        let results = last_chunked_body(&mut send(cluster, OWNER, &batch).await?).await?;
-        ensure!(String::from_utf8(results)?.lines().count() == 2);
+        ensure!(last_body(&mut send(cluster, OWNER, &batch).await?).await?.lines().count() == 2);
 
         let mut socket = send(cluster, OWNER, batch.replace("HTTP/1.1", "HTTP/1.0")).await?;
         let head = socket.head().await?;

@@ -8,6 +8,7 @@ pub mod order;
 use crate::access::{Credential, Gate};
 use crate::body::Body;
 use crate::capacity::{ALLOWANCE, Abort, Reservation, ResponseMemory, hold_until_written};
+use crate::conn::chunked;
 use crate::error::Problem;
 use crate::exchange::Exchange;
 use crate::frontend::Frontend;
@@ -204,8 +205,7 @@ impl Batch {
 
         let mut lines = Vec::new();
         let mut total = 0;
-        // HTTP/1.0 has no chunks, so without a length a part of the results would look complete.
-        let is_streamed = self.version >= Version::HTTP_11;
+        let is_streamed = !chunked::needs_length(self.version, &self.headers);
         // The channel has room for every result. Sending fails only if the client is gone.
         while !running.is_empty() {
             // Results leave when no entry can make progress, so those that finish together travel together.
