@@ -35,13 +35,17 @@ def save(figure: Figure, name: str) -> None:
         figure.savefig(IMAGES / name, dpi=110, metadata={"Date": None})
 
 
+def two_digits(value: float) -> str:
+    rounded = float(f"{value:.2g}")
+    return f"{rounded:,.0f}" if rounded >= 10 else f"{rounded:#.2g}"
+
+
 def bars(axes: Axes, rows: list[Row], key: str, title: str) -> None:
     for server, shift, colour in ("Headwater", -0.2, BLUE), ("Electric", 0.2, GREY):
         values = [row[f"{server.lower()}_{key}"] for row in rows]
         positions = [index + shift for index in range(len(rows))]
         drawn = axes.barh(positions, values, 0.4, color=colour, label=server)
-        labels = [f"{v:,.0f}" if v >= 10 else f"{v:.1f}" for v in values]
-        axes.bar_label(drawn, labels, padding=3)
+        axes.bar_label(drawn, fmt=two_digits, padding=3)
     axes.set(title=title, xticks=[], xmargin=0.2)
 
 
@@ -80,7 +84,7 @@ def draw_failover() -> None:
         values = [median(r["pause_s"] for r in rows if r["leader"] == leader) for rows in cases]
         positions = [index - 0.2 + 0.4 * leader for index in range(len(cases))]
         drawn = axes.barh(positions, values, 0.4, color=colour, label=label)
-        axes.bar_label(drawn, fmt="%.2f", padding=3)
+        axes.bar_label(drawn, fmt=two_digits, padding=3)
     axes.set(title="Seconds without an acknowledged append", xticks=[], xmargin=0.2)
     axes.set_yticks(range(len(cases)), FAILOVERS.values())
     axes.invert_yaxis()
