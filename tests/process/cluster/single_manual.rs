@@ -93,6 +93,17 @@ impl Container {
         self.call(directory, &[block("HEADWATER_ADMIN_URL")?, block(text)?].concat()).await
     }
 
+    /// A stopped container stays a member for `--evict-after`, and prevents finalizing until then.
+    async fn await_only_member(&self, directory: &Path) -> Result<()> {
+        let script = [block("HEADWATER_ADMIN_URL")?, "headwater upgrade status"].concat();
+        eventually("the old container to leave the status", || async {
+            let status = self.call(directory, &script).await?;
+            ensure!(!status.contains("unreachable"), "{status}");
+            Ok(())
+        })
+        .await
+    }
+
     /// Waits until it is ready, and reads the stream of the manual.
     async fn expect_hello(&self, directory: &Path) -> Result<()> {
         self.expect("/__ds/ready", "200").await?;
@@ -138,6 +149,7 @@ async fn upgrade_from(binary: &str) -> Result<()> {
     ensure!(output.contains("backed up 1 stream"), "{output}");
     let output = new.call(directory, "headwater verify --store ./backup").await?;
     ensure!(output.contains("no damage found"), "{output}");
+    new.await_only_member(directory).await?;
     let output = new.operate(directory, "upgrade finalize").await?;
     ensure!(output.contains("metadata is archived"), "{output}");
 
