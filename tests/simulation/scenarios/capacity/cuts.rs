@@ -106,7 +106,13 @@ fn a_node_that_stops_during_a_compressed_read_does_not_announce_the_close() {
 
         // The node stops while it waits for the owner.
         cluster.world.delay("n1", "n2", Duration::from_millis(200));
-        let mut sockets = Vec::new();
+        let reads = [request("GET", "/text", &[], b""), request("GET", "/text", &[GZIP], b"")];
+        let mut pipelined = send(cluster, RELAY, reads.concat()).await?;
+        // The node begins the second request only after the first response.
+        let head = pipelined.head().await?;
+        ensure!(pipelined.body(&head).await? == text().as_bytes());
+
+        let mut sockets = vec![pipelined];
         for stream in ["/text", "/events"] {
             sockets.push(send(cluster, RELAY, request("GET", stream, &[GZIP], b"")).await?);
         }
