@@ -1,4 +1,4 @@
-//! Normalizes the text files and store locations that users supply.
+//! Normalizes the text files, switches and store locations that users supply.
 
 use anyhow::{Context, Result, anyhow, ensure};
 use headwater_env::Env;
@@ -62,6 +62,15 @@ pub fn read_config(env: &Env, file: Option<&Path>) -> Result<Config> {
     Ok(Config::new(&text))
 }
 
+/// Parses the variable of a switch. An empty one is off.
+pub fn switch(text: &str) -> Result<bool, &'static str> {
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "t" | "yes" | "y" | "on" | "1" => Ok(true),
+        "false" | "f" | "no" | "n" | "off" | "0" | "" => Ok(false),
+        _ => Err("expected true or false, without quotes or a comment"),
+    }
+}
+
 /// Turns a directory path or libpq's keywords into a URL. Rejects credentials, and hides the ignored query of a bucket.
 pub fn store_url(text: &str) -> Result<String> {
     if let Some(url) = headwater_store::internal::postgres_url_of_keywords(text) {
@@ -84,6 +93,19 @@ pub fn store_url(text: &str) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_switch_has_only_known_values() {
+        for text in ["true", "TRUE", "1", "yes", "On"] {
+            assert_eq!(switch(text), Ok(true), "{text}");
+        }
+        for text in ["false", "False", "0", "no", "OFF", ""] {
+            assert_eq!(switch(text), Ok(false), "{text}");
+        }
+        for text in ["\"false\"", "'true'", "false # off", "false\r", " ", "disabled", "none", "2"] {
+            assert!(switch(text).is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn paths_become_store_urls() {

@@ -44,7 +44,7 @@ pub struct AuthFlags {
     public_prefix: Vec<Prefix>,
     /// Let anyone list streams while there is no authentication. With --auth required, listing always needs
     /// the `list` permission.
-    #[arg(long, env = "HEADWATER_ALLOW_LISTING", value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "HEADWATER_ALLOW_LISTING", value_parser = crate::input::switch)]
     pub(crate) allow_listing: bool,
     /// URL or file of the JSON Web Key Set that verifies JWTs. Requires --jwt-issuer and --jwt-audience.
     #[arg(long, env = "HEADWATER_JWKS", value_name = "URL|FILE")]

@@ -126,7 +126,7 @@ pub struct ClientFlags {
     pub sse_life: Duration,
     /// Allow subscription webhooks to loopback addresses, including over plain HTTP, for testing and
     /// development. By default, webhooks require HTTPS and a public address.
-    #[arg(long, env = "HEADWATER_ALLOW_LOOPBACK_WEBHOOKS", value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "HEADWATER_ALLOW_LOOPBACK_WEBHOOKS", value_parser = crate::input::switch)]
     pub allow_loopback_webhooks: bool,
 }
 
@@ -147,7 +147,7 @@ pub struct AdminFlags {
     pub admin_read_token_file: Option<PathBuf>,
     /// Serve the admin API on the client listener too, at `/__ds/admin/` and `/__ds/metrics`, without the dashboard.
     /// Requires an admin token. Each admin token needs at least 32 characters.
-    #[arg(long, env = "HEADWATER_PUBLIC_ADMIN", value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "HEADWATER_PUBLIC_ADMIN", value_parser = crate::input::switch)]
     pub public_admin: bool,
 }
 
@@ -172,11 +172,11 @@ pub struct ClusterFlags {
     /// --node-id, --data, --listen, --admin, --peer, --auth and --drain-timeout. Requires HEADWATER_APP_TOKEN,
     /// HEADWATER_ADMIN_TOKEN or --jwks, unless you set --auth. Every secret needs at least 32 characters. A process that
     /// is replaced stands by instead of exiting.
-    #[arg(long, env = "HEADWATER_SINGLE", value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "HEADWATER_SINGLE", value_parser = crate::input::switch)]
     pub single: bool,
     /// Run a cluster of one node that needs no volume. With an empty data directory, take over from a previous process
     /// that still runs, or else restore from the store. Implies --voters 1. Cannot be turned off with --single.
-    #[arg(long, env = "HEADWATER_AUTO_RESTORE", value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "HEADWATER_AUTO_RESTORE", value_parser = crate::input::switch)]
     pub auto_restore: bool,
     /// When other nodes take over the streams of this node. May differ between nodes. The default is `fast`, or
     /// `timeout` if you set --evict-after or --drain-timeout 0s.
@@ -189,10 +189,10 @@ pub struct ClusterFlags {
     pub evict_after: Duration,
     /// Do not move streams away from a node with a broken link, slow store access or a lagging log. Set it on
     /// every node.
-    #[arg(long, env = "HEADWATER_NO_SET_ASIDE", value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "HEADWATER_NO_SET_ASIDE", value_parser = crate::input::switch)]
     pub no_set_aside: bool,
     /// Exit with code 4 instead of registering again when the session is evicted or sealed.
-    #[arg(long, env = "HEADWATER_NO_REJOIN", value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "HEADWATER_NO_REJOIN", value_parser = crate::input::switch)]
     pub no_rejoin: bool,
     /// Longest round trip between nodes, up to 400ms. Needed above 150ms, with the same value on every node.
     /// Slows leader failover, and requires an --evict-after of at least 16 times this value.
@@ -283,7 +283,7 @@ pub struct TelemetryFlags {
     #[arg(long, env = "HEADWATER_OTLP_SAMPLE_RATIO", value_name = "RATIO", default_value = "1", value_parser = ratio)]
     pub otlp_sample_ratio: f64,
     /// Keep no rates per stream. `headwater top` and policies then lack this node's part of the traffic.
-    #[arg(long, env = "HEADWATER_NO_TRAFFIC_STATS", value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "HEADWATER_NO_TRAFFIC_STATS", value_parser = crate::input::switch)]
     pub no_traffic_stats: bool,
 }
 
