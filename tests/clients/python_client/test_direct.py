@@ -16,7 +16,7 @@ import httpx
 import pytest
 from headwater_client import AsyncHeadwater, HeadwaterError
 
-from faults import MOVES_THE_CLOCK, NEVER, PATIENCE, fails_with
+from faults import MOVES_THE_CLOCK, NEVER, PATIENCE, fails_with, until
 
 pytestmark = pytest.mark.anyio
 
@@ -259,3 +259,32 @@ async def test_a_slow_consumer_pauses_its_socket() -> None:
                         await asyncio.sleep(0)
                     assert sent < count
     assert numbers == list(range(1, count + 1))
+
+
+@pytest.mark.parametrize("has_own_http", [False, True])
+async def test_a_cancel_leaks_no_connection(has_own_http: bool) -> None:
+    """Cancels at each turn of the event loop, from the arrival of the response until the call has ended."""
+    connections: set[asyncio.StreamWriter] = set()
+    responded = asyncio.Event()
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        connections.add(writer)
+        with closing(writer), suppress(asyncio.IncompleteReadError, ConnectionError):
+            while await reader.readuntil(b"\r\n\r\n"):
+                writer.write(b"HTTP/1.1 204 No Content\r\n\r\n")
+                responded.set()
+        connections.remove(writer)
+
+    async with asyncio.timeout(PATIENCE), await asyncio.start_server(serve, "127.0.0.1") as server:
+        url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        async with httpx.AsyncClient() as http, AsyncHeadwater(url, http=http if has_own_http else None) as streams:
+            for turns in range(30):
+                responded.clear()
+                call = asyncio.create_task(streams.delete("/a"))
+                await responded.wait()
+                for _ in range(turns):
+                    await asyncio.sleep(0)
+                call.cancel()
+                await asyncio.wait([call])
+            assert not call.cancelled()
+            await until(lambda: len(connections) <= 1)

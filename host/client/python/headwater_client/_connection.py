@@ -293,6 +293,7 @@ class Connection:
             await self._pool.discard(http)
             raise
         response.extensions["headwater_http"] = http
+        self._pool.protect(response)
         self._identify(url, response)
         return response
 

@@ -4,8 +4,10 @@ The pool within one httpx client takes quadratic time in its connections, which 
 second. Its limit would also let live reads block writes.
 """
 
+import asyncio
 import time
 from collections import deque
+from collections.abc import AsyncIterator
 
 import httpx
 
@@ -33,9 +35,19 @@ class Pool:
         self._clients.add(client)
         return client
 
+    def protect(self, response: httpx.Response) -> None:
+        """A shared client cannot be discarded, so the close of its responses must not be interrupted."""
+        if self._shared is not None and isinstance(response.stream, httpx.AsyncByteStream):
+            response.stream = _ShieldedClose(response.stream)
+
     async def release(self, client: httpx.AsyncClient) -> None:
         if client not in self._clients:
             return
+        task = asyncio.current_task()
+        if task is not None and task.cancelling():
+            await self.discard(client)
+            return
+
         self._idle.append((client, time.monotonic()))
         oldest, idle_since = self._idle[0]
         if time.monotonic() - idle_since > IDLE_SECONDS:
@@ -43,7 +55,7 @@ class Pool:
             await self.discard(oldest)
 
     async def discard(self, client: httpx.AsyncClient) -> None:
-        """If a request is cancelled just after connecting, httpx neither reuses nor closes that connection."""
+        """If a request is cancelled as it connects or ends, httpx neither reuses nor closes that connection."""
         if client in self._clients:
             self._clients.remove(client)
             await client.aclose()
@@ -52,3 +64,16 @@ class Pool:
         self._is_closed = True
         while self._clients:
             await self._clients.pop().aclose()
+
+
+class _ShieldedClose(httpx.AsyncByteStream):
+    """httpcore shields its close from the cancellations of anyio, but not from those of asyncio."""
+
+    def __init__(self, stream: httpx.AsyncByteStream) -> None:
+        self._stream = stream
+
+    def __aiter__(self) -> AsyncIterator[bytes]:
+        return aiter(self._stream)
+
+    async def aclose(self) -> None:
+        await asyncio.shield(self._stream.aclose())
