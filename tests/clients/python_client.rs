@@ -30,6 +30,11 @@ fn other_calls_and_errors() -> Result<()> {
 }
 
 #[test]
+fn calls_keep_their_order() -> Result<()> {
+    pytest("test_order.py")
+}
+
+#[test]
 fn keeps_the_contract() -> Result<()> {
     pytest("test_contract.py")
 }

@@ -25,7 +25,7 @@ async def test_appends_are_exact_and_reuse_producers(watched: AsyncHeadwater, ne
     network.fault = network.deliver
     await asyncio.gather(*(watched.append(name, "together") for _ in range(5)))
     assert (await watched.history(name)).messages == [[1, 2], [1, 2], *["together"] * 5]
-    assert len({request.headers["Producer-Id"] for request in network.appends()}) == 5
+    assert len({request.headers["Producer-Id"] for request in network.appends()}) == 1
     await watched.stop(name)
     with fails_with("closed"):
         await watched.append(name, 3)

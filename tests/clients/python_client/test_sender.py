@@ -174,7 +174,7 @@ async def test_quiet_replies_renew_together(server: Server, monkeypatch: pytest.
         (["/t/chat/ab", "/t/chat/ac"], "/t/chat/", ["ab", "ac"]),
         (["/t/a", "/t/a/b"], "/t/", ["a", "a/b"]),
         (["/ta/x", '/tb/"\\ é'], "/", ["ta/x", "tb/%22%5C%20%C3%A9"]),
-        (["/t/a", "/t//b", "/t/", "/t/c", "/t/a"], "/t/", ["a", "c"]),
+        (["/t/a", "/t//b", "/t/", "/t/c"], "/t/", ["a", "c"]),
     ],
 )
 async def test_the_root_is_the_shared_directory(server: Server, names: list[str], root: str, relative: object) -> None:

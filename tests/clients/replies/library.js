@@ -2,6 +2,7 @@
 import { pass } from "./common.js"
 import { checkFailures, checkSilentRead } from "./failures.js"
 import { checkOperations } from "./operations.js"
+import { checkOrder } from "./order.js"
 import { checkReading } from "./reading.js"
 import { startContainer, TOKEN } from "./servers.js"
 import { checkWriting } from "./writing.js"
@@ -9,6 +10,6 @@ import { checkWriting } from "./writing.js"
 const { url } = await startContainer(["--max-catch-up", "1MiB"])
 const options = { url, token: TOKEN }
 // The groups wait more than they compute, so they run side by side.
-const groups = [checkOperations, checkReading, checkFailures, checkSilentRead, checkWriting]
+const groups = [checkOperations, checkOrder, checkReading, checkFailures, checkSilentRead, checkWriting]
 await Promise.all(groups.map((checks) => checks(options)))
 await pass()

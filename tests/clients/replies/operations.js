@@ -5,7 +5,7 @@ import { check, collect, eventually, Headwater, holds, range, readUrl } from "./
 export async function checkOperations(options) {
   const streams = new Headwater(options)
 
-  await check("concurrent appends are stored once, and reuse their producer ids", async (name) => {
+  await check("concurrent appends are stored once, and have one producer id", async (name) => {
     const ids = new Set()
     function recorded(url, init) {
       ids.add(init.headers["producer-id"])
@@ -17,10 +17,10 @@ export async function checkOperations(options) {
     await streams.create(name)
     for (const round of range(3)) await Promise.all(range(3).map((index) => appender.append(name, [3 * round + index])))
     assert.deepEqual(
-      (await streams.history(name)).messages.sort(),
+      (await streams.history(name)).messages,
       range(9).map((number) => [number]),
     )
-    assert.equal(ids.size, 3)
+    assert.equal(ids.size, 1)
     await streams.stop(name)
     await assert.rejects(streams.append(name, 9), { code: "closed" })
     await streams.delete(name)

@@ -122,7 +122,7 @@ await check("the root is the deepest shared directory", async () => {
   }
 })
 
-await check("odd names and a stream's second entry go alone", async () => {
+await check("odd names and a stream's second call go alone", async () => {
   const mock = new Mock()
   const alone = ["/chat//a", "/chat/", "/chat/a"]
   await appendToAll(mock.client(), 1, [...NAMES, ...alone])
@@ -275,6 +275,22 @@ await check("a round does not depend on the timer of its first reply", async () 
   replies.sources[1].write(3)
   await eventually(() => assert.deepEqual(mock.messages(NAMES[1]), [1, 2, 3]))
   await replies.finish()
+})
+
+await check("in workerd, an append outlasts one whose request has ended", () => {
+  const program = `globalThis.WebSocketPair = class {}
+    const mock = new (await import("${new URL("mock.js", import.meta.url)}")).Mock()
+    mock.onEntry = ({ json }) => json[0] === 1 && new Promise(() => undefined)
+    const streams = mock.client({ timeout: 0.1, retryFor: 0 })
+    const { setTimeout } = globalThis
+    globalThis.setTimeout = () => 0
+    void streams.append("/a", 1)
+    await new Promise(setImmediate)
+    globalThis.setTimeout = setTimeout
+    await Promise.all([2, 3, 4].map((message) => streams.append("/a", message)))
+    console.log(JSON.stringify(mock.requests.map(({ entries }) => entries[0].json)))`
+  const output = execFileSync(process.execPath, ["--input-type=module", "--eval", program])
+  assert.deepEqual(JSON.parse(output), [[1], [2], [3], [4]])
 })
 
 await check("batches can be off, are off in workerd, and leave no timer", () => {

@@ -125,7 +125,7 @@ class Headwater:
         background.run(background.client.create(name, close_after=close_after, ttl=ttl, expires_at=expires_at))
 
     def append(self, name: str, message: object) -> None:
-        """Stores one message exactly once."""
+        """Stores one message exactly once. The calls of several threads are stored in the order of their arrival."""
         background = self._background()
         background.run(background.client.append(name, message))
 

@@ -2,8 +2,6 @@
 
 import asyncio
 import json
-import os
-import uuid
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Sequence
 from datetime import datetime
 from typing import Any, Literal, Self
@@ -11,6 +9,7 @@ from typing import Any, Literal, Self
 import httpx
 
 from . import _protocol as protocol
+from ._appends import Appends
 from ._connection import Connection, Request, TokenFunction
 from ._errors import HeadwaterError, bad_response, invalid_argument, is_unrouted, not_routed
 from ._reader import AsyncReader
@@ -48,10 +47,10 @@ class AsyncHeadwater:
         self._public_url = None if public_url is None else protocol.base_url(public_url)
         self._connection = Connection(url, token, timeout, retry_for, on_retry, http)
         self._sender = Sender(self._connection, batch_delay)
+        self._appends = Appends(self._sender, shares=batch_delay is not None)
         self._has_token = bool(token)
         # The event loop has only weak references to tasks.
         self._writes: dict[asyncio.Task[Ending], Writer] = {}
-        self._idle_producers: list[tuple[str, int]] = []
 
     async def __aenter__(self) -> Self:
         return self
@@ -87,7 +86,7 @@ class AsyncHeadwater:
             raise invalid_argument(f"cannot write {path}: the source must be an async iterable, such as `tokens()`")
         settings = protocol.create_headers(close_after, ttl, expires_at)
         writer = Writer(self._connection, self._sender, path, close_after)
-        task = asyncio.get_running_loop().create_task(writer.run(settings, source), name=f"write {path}")
+        task = asyncio.get_running_loop().create_task(writer.run(self._appends, settings, source), name=f"write {path}")
         self._writes[task] = writer
         task.add_done_callback(self._writes.pop)
         return Reply(task, writer.created)
@@ -103,7 +102,9 @@ class AsyncHeadwater:
         """Closes a stream as `stopped`, which aborts its writer's source. If it has already ended, returns how."""
         path = protocol.stream_path(name)
         request = Request(f"stop {path}", "POST", path, protocol.close_headers("stopped"))
-        response = await self._connection.send(request)
+        await _let_earlier_tasks_start(AsyncHeadwater.stop)
+        async with self._appends.between(path):
+            response = await self._connection.send(request)
         reason = protocol.close_reason(response)
         if reason is None:
             raise bad_response(request.action, response)
@@ -117,19 +118,13 @@ class AsyncHeadwater:
         await create(self._connection, protocol.stream_path(name), settings)
 
     async def append(self, name: str, message: object) -> None:
-        """Stores one message exactly once."""
+        """Stores one message exactly once.
+
+        Messages are stored in the order in which their calls begin to run, and before a later `stop`, `delete` or
+        `write` of this client. A call that is cancelled stores nothing, unless its request has been sent.
+        """
         path = protocol.stream_path(name)
-        action = f"append to {path}"
-        body = protocol.batch_body([protocol.encode(action, message)])
-        # A stream accepts a limited number of producer ids, so they are reused with a higher epoch.
-        producer, epoch = self._idle_producers.pop() if self._idle_producers else (str(uuid.uuid4()), 0)
-        # A forked process inherits the idle producers, and its appends must not count as duplicates.
-        headers = protocol.producer_headers(f"{producer}-{os.getpid()}", epoch, 0)
-        try:
-            response = await self._sender.send(Request(action, "POST", path, headers, body=body))
-        finally:
-            self._idle_producers.append((producer, epoch + 1))
-        protocol.check_appended(action, response)
+        await self._appends.add(path, protocol.encode(f"append to {path}", message))
 
     async def delete(self, name: str) -> None:
         """Deletes a stream, unless it is already gone."""
@@ -137,8 +132,10 @@ class AsyncHeadwater:
         request = Request(f"delete {path}", "DELETE", path)
         # From a URL that has identified itself, it is retried instead.
         request.accepts = lambda response: is_unrouted(response) and not self._connection.is_proxys_404(response)
+        await _let_earlier_tasks_start(AsyncHeadwater.delete)
         try:
-            response = await self._connection.send(request)
+            async with self._appends.between(path):
+                response = await self._connection.send(request)
         except HeadwaterError as error:
             if error.code in ("not-found", "deleted"):
                 return
@@ -219,6 +216,16 @@ class AsyncHeadwater:
 
     def _plain_url(self, path: str) -> str:
         return (self._public_url or self._connection.url) + path
+
+
+async def _let_earlier_tasks_start(method: Callable[..., object]) -> None:
+    """After `create_task(streams.append(…))`, an `await streams.stop(…)` would begin to run first.
+
+    A method that is a task of its own has had its turn already, and must stay ahead of later tasks.
+    """
+    task = asyncio.current_task()
+    if task is None or getattr(task.get_coro(), "cr_code", None) is not method.__code__:
+        await asyncio.sleep(0)
 
 
 def _stream_info(row: dict[str, Any]) -> StreamInfo:

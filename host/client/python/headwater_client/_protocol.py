@@ -4,7 +4,7 @@ import json
 import re
 from datetime import datetime
 from typing import Any, cast
-from urllib.parse import quote, unquote
+from urllib.parse import quote, unquote, unquote_to_bytes
 
 import httpx
 
@@ -16,9 +16,12 @@ CLOSE_AFTER = "Headwater-Close-After"
 CLOSE_REASON = "Headwater-Close-Reason"
 NEXT_OFFSET = "Stream-Next-Offset"
 RENEW = "/__ds/renew"
+# The bound of a request's messages. A larger one has a request of its own.
+REQUEST_BYTES = 512 << 10
 # The server's limit for a body, without the brackets of a batch.
 _MAX_MESSAGE_BYTES = (32 << 20) - 2
 _LONE_PERCENT_SIGN = re.compile(r"%(?![0-9A-Fa-f]{2})")
+_ESCAPE = re.compile(r"%[0-9A-Fa-f]{2}")
 _ENCODER = json.JSONEncoder(allow_nan=False, ensure_ascii=False, separators=(",", ":"))
 
 
@@ -54,6 +57,11 @@ def stream_path(name: str) -> str:
     if path == "/" or any(unquote(segment) in (".", "..", "__ds") for segment in path.split("/")):
         raise invalid_argument(f"invalid stream name {name!r}: it is empty, or has a segment `.`, `..` or `__ds`")
     return path
+
+
+def canonical_path(path: str) -> str:
+    """Equal for all spellings of a stream's path, such as `/%7e` and `/~`."""
+    return _ESCAPE.sub(lambda match: quote(unquote_to_bytes(match[0]), safe=""), path)
 
 
 def encode(action: str, message: object) -> Encoded:

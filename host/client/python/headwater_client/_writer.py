@@ -11,6 +11,7 @@ from typing import Any
 import httpx
 
 from . import _protocol as protocol
+from ._appends import Appends
 from ._batch import ACKNOWLEDGED, MAX_BODY_BYTES
 from ._connection import Backoff, Connection, Request
 from ._errors import HeadwaterError, bad_response, problem, refusal
@@ -21,7 +22,6 @@ from ._sender import Sender
 from ._timeouts import time_limit
 from ._types import Ending, Reason
 
-_BATCH_BYTES = 512 << 10
 _PAUSE_INTERVAL = 0.005
 _RENEW_INTERVAL = 1.0
 # How long a write that has failed or is cancelled tries to close its stream. After that, the server's timer does.
@@ -55,7 +55,7 @@ class Outbox:
         """Returns the next batch. A large message goes alone, so that its refusal loses no other."""
         batch: list[bytes] = []
         size = 0
-        while self.messages and (not batch or size + len(self.messages[0]) <= _BATCH_BYTES):
+        while self.messages and (not batch or size + len(self.messages[0]) <= protocol.REQUEST_BYTES):
             size += len(self.messages[0])
             batch.append(self.messages.popleft())
         self._bytes -= size
@@ -106,7 +106,7 @@ class Outbox:
                     # would instead keep a source from catching up while the event loop is busy.
                     await asyncio.sleep(0)
                     last_turn = time.monotonic()
-                while self._bytes >= _BATCH_BYTES:
+                while self._bytes >= protocol.REQUEST_BYTES:
                     self._has_room.clear()
                     await self._has_room.wait()
         finally:
@@ -134,8 +134,9 @@ class Writer:
     def is_creating(self, path: str) -> bool:
         return path == self._path and not self.created.is_set()
 
-    async def run(self, settings: dict[str, str], source: AsyncIterable[object]) -> Ending:
+    async def run(self, appends: Appends, settings: dict[str, str], source: AsyncIterable[object]) -> Ending:
         try:
+            await appends.earlier(self._path)
             is_open = await self._create(settings)
         except asyncio.CancelledError:
             await _clean_up(lambda: self._create_and_fail(settings))

@@ -3,7 +3,7 @@
 import { LARGEST_ENTRY, type Encoded } from "./protocol.js"
 
 /** The bound of a request, and of what waits for the next one. A larger message has a request of its own. */
-const REQUEST_BYTES = 512 * 1024
+export const REQUEST_BYTES = 512 * 1024
 
 /** A bounded queue between one task that adds messages and one that takes them. */
 export class Backlog {

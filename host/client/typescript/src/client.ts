@@ -1,8 +1,9 @@
+import { Appends } from "./appends.js"
 import { badResponse, expectGone, hasCode, HeadwaterError, invalidArgument, NotRouted, parseJson } from "./errors.js"
 import { Http, type Sender } from "./http.js"
 import { baseUrl, escapePath, streamPath } from "./names.js"
-import { append, close, closeReason, create, encode, JSON_TYPE, producerHeaders, randomId } from "./protocol.js"
-import type { Ending, Producer, Reason, StreamOptions } from "./protocol.js"
+import { close, closeReason, create, encode, JSON_TYPE } from "./protocol.js"
+import type { Ending, Reason, StreamOptions } from "./protocol.js"
 import { StreamReader, type Reader, type ReadOptions } from "./reader.js"
 import type { RequestOptions } from "./retry.js"
 import { Nodes, type Credential } from "./routes.js"
@@ -59,12 +60,12 @@ export class Headwater {
   readonly #sender: Sender
   readonly #publicUrl: string | undefined
   readonly #hasToken: boolean
-  /** `append` reuses ids, because a stream accepts only 10,000 of them in an hour. */
-  readonly #idleProducers: Producer[] = []
+  readonly #appends: Appends
 
   constructor(options: HeadwaterOptions) {
     this.#http = new Http(new Nodes(options.url, options.token ?? ""), options)
     this.#sender = createSender(this.#http, options.batchDelay)
+    this.#appends = new Appends(this.#sender, options.batchDelay !== null, this.#http.longestRequest)
     this.#publicUrl = options.publicUrl === undefined ? undefined : baseUrl(options.publicUrl)
     this.#hasToken = Boolean(options.token)
   }
@@ -79,7 +80,7 @@ export class Headwater {
    * 30 seconds, and null leaves it to the server. A stream takes only one write.
    */
   write(name: string, source: Source, options: StreamOptions = {}): Writing {
-    return write(this.#http, this.#sender, name, source, options)
+    return write(this.#http, this.#sender, this.#appends, name, source, options)
   }
 
   /** Follows the stream until it is closed, and resumes after any interruption. */
@@ -89,7 +90,8 @@ export class Headwater {
 
   /** Closes the stream as `stopped`, which aborts its writer's source. If it has ended already, returns how. */
   async stop(name: string): Promise<Ending> {
-    return { reason: await close(this.#http, streamPath(name), "stopped") }
+    const path = streamPath(name)
+    return { reason: await this.#appends.between(path, () => close(this.#http, path, "stopped")) }
   }
 
   /** Succeeds also if the stream exists, is open and has these settings. */
@@ -97,17 +99,13 @@ export class Headwater {
     await create(this.#http, streamPath(name), options)
   }
 
-  /** Stores one message exactly once in an existing stream. */
+  /**
+   * Stores one message exactly once in an existing stream. Messages are stored in the order of the calls, also if those
+   * are not awaited, and before a later `stop`, `delete` or `write` of this client.
+   */
   async append(name: string, message: unknown): Promise<void> {
     const path = streamPath(name)
-    const encoded = encode(path, message)
-    const producer = this.#idleProducers.pop() ?? { id: randomId(), epoch: 0 }
-    try {
-      await append(this.#sender, path, [encoded], { headers: producerHeaders(producer, 0), isAwaited: true })
-    } finally {
-      // Every stream accepts the sequence number 0 in a new epoch.
-      this.#idleProducers.push({ id: producer.id, epoch: producer.epoch + 1 })
-    }
+    await this.#appends.add(path, encode(path, message))
   }
 
   /** Succeeds also if the stream does not exist. */
@@ -115,7 +113,7 @@ export class Headwater {
     const path = streamPath(name)
     const action = `delete ${path}`
     try {
-      const { status } = await this.#http.send({ action, method: "DELETE", path })
+      const { status } = await this.#appends.between(path, () => this.#http.send({ action, method: "DELETE", path }))
       if (status !== 204) throw badResponse(action)
     } catch (error) {
       expectGone(action, error)

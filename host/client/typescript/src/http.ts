@@ -3,7 +3,7 @@
 import { nodeTransport } from "./dispatch.js"
 import { HeadwaterError, NotRouted, type Refusal, type ResponseHead, type ResponseHeaders } from "./errors.js"
 import { Identities } from "./identity.js"
-import { Retries, type Patience, type RequestOptions } from "./retry.js"
+import { Retries, RETRY_FOR, type Patience, type RequestOptions } from "./retry.js"
 import type { Route, Target } from "./routes.js"
 import { throwIfAborted } from "./signals.js"
 import { checkDuration, Silence } from "./time.js"
@@ -70,6 +70,12 @@ export class Http {
     checkDuration("retryFor", options.retryFor)
     this.route = route
     this.options = options
+  }
+
+  /** The seconds for a first attempt, its retries and a last attempt. */
+  get longestRequest(): number {
+    const { timeout = TIMEOUT, retryFor = RETRY_FOR.first } = this.options
+    return timeout + retryFor + timeout
   }
 
   retries(patience: Patience): Retries {

@@ -21,6 +21,14 @@ export function streamPath(name: string): string {
   return path
 }
 
+/** Equal for all spellings of a stream's path, such as `/%7e` and `/~`. */
+export function canonicalPath(path: string): string {
+  return path.replace(/%[\da-f]{2}/gi, (escape) => {
+    const character = String.fromCharCode(parseInt(escape.slice(1), 16))
+    return /[\w\-.~]/.test(character) ? character : escape.toUpperCase()
+  })
+}
+
 /** The messages omit the text, which may hold a secret. */
 export function httpUrl(text: string): URL {
   try {

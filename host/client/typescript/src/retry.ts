@@ -19,7 +19,7 @@ export interface RequestOptions {
 /** `first` notices a wrong URL soon, and `underWay` outlasts an outage. With `none`, there is one attempt. */
 export type Patience = "first" | "underWay" | "none"
 
-const RETRY_FOR = { first: 30, underWay: 300 }
+export const RETRY_FOR = { first: 30, underWay: 300 }
 const FIRST_DELAY = 0.1
 const LONGEST_DELAY = 2
 

@@ -1,5 +1,6 @@
 // Writes one reply. Three tasks run side by side: `pull` reads the source, `send` appends, and `watch` renews.
 
+import type { Appends } from "./appends.js"
 import { Backlog } from "./backlog.js"
 import { hasCode, HeadwaterError, invalidArgument, NotRouted, Refusal } from "./errors.js"
 import type { Http, Sender } from "./http.js"
@@ -25,8 +26,15 @@ const RENEW_INTERVAL = 1
 /** After these errors, the name may belong to another reply. */
 const STREAM_IS_LOST = ["already-written", "deleted", "not-found", "producer-gap"]
 
-export function write(http: Http, sender: Sender, name: string, source: Source, options: StreamOptions): Writing {
-  const opened = open(http, sender, name, source, options)
+export function write(
+  http: Http,
+  sender: Sender,
+  appends: Appends,
+  name: string,
+  source: Source,
+  options: StreamOptions,
+): Writing {
+  const opened = open(http, sender, appends, name, source, options)
   const ended = opened.then(async (writer) => ({ reason: writer ? await writer.run(source) : "stopped" }))
   return Object.defineProperty(ended, "created", {
     async get() {
@@ -45,6 +53,7 @@ export function write(http: Http, sender: Sender, name: string, source: Source, 
 async function open(
   http: Http,
   sender: Sender,
+  appends: Appends,
   name: string,
   source: Source,
   options: StreamOptions,
@@ -52,6 +61,8 @@ async function open(
   const path = streamPath(name)
   if (typeof source !== "function") throw invalidArgument("the source must be a function, such as (signal) => tokens")
   const { closeAfter = CLOSE_AFTER } = options
+  const earlier = appends.earlier(path)
+  if (earlier) await earlier
   try {
     await create(http, path, { ...options, closeAfter })
   } catch (error) {
