@@ -2,84 +2,71 @@
 
 from interfaces import metrics, routes, start_cluster
 from node import Workspace
-from transcript import TEXT, URL, Transcript
+from transcript import JSON, TEXT, Transcript
 
+SUBSCRIPTION = "/s/__ds/subscriptions/changed"
 PLACEMENT = """\
 [[place]]
 prefix = "/s/"
 require = { zone = "a" }
 """
-ROUTES = """
+REJECTION = """
 [[route]]
 prefix = "/s/"
-operations = ["read"]
+operations = ["delete"]
 action = "reject"
-reason = "internal clients only"
-
-[[route]]
-prefix = "/unreached/"
-action = "forward"
+reason = "kept for ever"
 """
-LOCKOUT = """
-[[route]]
-prefix = "/s/"
-action = "reject"
+LIMITS = """\
+max-appends = 100
+max-streams = 10
 """
 
 
-def record_probes(t: Transcript) -> None:
-    for probe in ("health", "ready", "started"):
-        t.cli(f"probe {probe}")
+def record_subscription_changes(t: Transcript) -> None:
+    original = {"type": "pull-wake", "pattern": "none/*", "wake_stream": "wake", "description": "first"}
+    t.http(201, "PUT /s/wake", "", JSON)
+    t.http(201, f"PUT {SUBSCRIPTION}", original)
 
-    t.cli(f"probe ready --url {URL}")
-    t.cli(f"probe ready --url {URL}/s", 1)
-    t.cli("probe other", 2)
+    t.http(200, f"PATCH {SUBSCRIPTION}", {"lease_ttl_ms": 5000, "description": None})
+    t.http(200, f"PUT {SUBSCRIPTION}", original)
+    t.http(400, f"PATCH {SUBSCRIPTION}", {"pattern": "other/*"})
+    t.http(404, f"PATCH {SUBSCRIPTION}-missing", {"lease_ttl_ms": 5000})
 
 
-def record_pulls(t: Transcript) -> None:
-    t.http(201, "PUT /admin/policies/custom", "@policy.wasm")
-    t.http(200, "GET /admin/policies/custom/component")
-    t.http(404, "GET /admin/policies/missing/component")
+def record_deployments(t: Transcript) -> None:
+    t.file("pack.toml", LIMITS)
+    t.cli("policy check builtin:pack --config pack.toml")
+    t.cli("policy deploy builtin:pack --config pack.toml --on-failure fallback")
 
-    t.cli("policy pull custom --json")
-    t.cli("policy test custom.wasm scenarios.toml")
-    t.file("custom.wasm", "other contents")
-    t.cli("policy pull custom", 1)
-
-    t.file("rules.toml", PLACEMENT + ROUTES)
-    t.cli("policy deploy rules.toml")
+    t.file("rules.toml", PLACEMENT + REJECTION)
+    t.cli("policy deploy rules.toml --on-failure refuse")
+    t.cli("policy log --json")
     t.cli("policy pull --json")
-    t.cli("policy check rules.wasm --config rules.config")
 
 
 def record_decisions(t: Transcript) -> None:
     t.http(201, "PUT /s/a", "", TEXT)
     t.cli("transfer /s/a --to 1")
     t.settled("/admin/streams/s/a")
-    for _ in range(3):
-        t.http(204, "POST /s/a", "served;", TEXT)
-    t.http(403, "GET /s/a")
 
-    t.cli("policy routes --json")
-    t.http(200, "GET /admin/policy-routes?limit=1")
-    t.http(400, "GET /admin/policy-routes?limit=all")
-    t.http(200, "GET /admin/explain?stream=/s/a")
+    t.http(200, "POST /admin/policies/shadow", {"digest": "rules", "config": PLACEMENT})
+    t.settled("/admin/policies/shadow")
+    t.http(403, "DELETE /s/a")
+    t.settled("/admin/policies/shadow")
 
-
-def record_rehearsals(t: Transcript) -> None:
-    t.http(200, "POST /admin/policies/rules/rehearse", {"config": PLACEMENT + LOCKOUT})
-    t.cli("label 1 zone=c --dry-run --json")
+    t.http(200, "GET /admin/policy-routes")
+    t.http(200, "POST /admin/policies/rules/rehearse", {"config": PLACEMENT + REJECTION})
 
 
 def record(workspace: Workspace) -> None:
     first, _, t = start_cluster(workspace)
     # With one candidate, no request is redirected and every plan is the same.
     t.http(200, "POST /admin/nodes/2", {"slots": 0})
-    record_probes(t)
     workspace.write_lines("routes.txt", sorted(routes(first)))
     workspace.write_lines("metrics.txt", sorted(metrics(first)))
 
-    record_pulls(t)
+    record_deployments(t)
     record_decisions(t)
-    record_rehearsals(t)
+    record_subscription_changes(t)
     t.save("additions")

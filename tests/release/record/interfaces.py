@@ -122,7 +122,7 @@ def start_cluster(workspace: Workspace) -> tuple[Node, Node, Transcript]:
 def routes(node: Node) -> Iterator[str]:
     for listener in ("admin", "clients"):
         for path, item in node.get(f"/admin/openapi/{listener}")["paths"].items():
-            for method in item.keys() & {"get", "head", "put", "post", "delete", "options"}:
+            for method in item.keys() & {"get", "head", "put", "post", "patch", "delete", "options"}:
                 yield f"{listener} {method.upper()} {path}"
 
 

@@ -18,7 +18,6 @@ import operations
 import owner
 import peers
 import restored
-import rust_api
 import standby
 import storage
 import turns
@@ -74,7 +73,6 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", type=Path, help="the released headwater binary")
     parser.add_argument("source", type=Path, help="a checkout of the release")
-    parser.add_argument("rustdoc", type=Path, help="a directory with the rustdoc JSON of the release")
     parser.add_argument("out", type=Path, help="the fixture directory to create, beside those of earlier releases")
     parser.add_argument("scenarios", nargs="+", choices=SCENARIOS, help="those that show what the release changed")
     parser.add_argument("--clients", type=Path, help="a directory with client.py and client.ts, to pin as they are")
@@ -86,7 +84,6 @@ def main() -> None:
 
     record_policy(binary, args.source.resolve(), out)
     shutil.copytree(args.source / "wit", out / "wit", ignore=shutil.ignore_patterns("*.md"))
-    rust_api.record(args.rustdoc, out)
     if args.clients:
         shutil.copytree(args.clients, out, dirs_exist_ok=True)
     for name in args.scenarios:

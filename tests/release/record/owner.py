@@ -30,7 +30,9 @@ def record_classes(owner: Node, relay: Node, tap: Tap) -> None:
 
     relay.ok("GET /admin/policy-routes")
     relay.ok(f"GET /admin/explain?stream={STREAM}")
-    save(owner.workspace, "peer-owner", (e for e in tap.exchanges if e.path == "/forward/request-classes"))
+    relay.ok("GET /admin/policies/shadow")
+    reports = ("/forward/request-classes", "/forward/shadow-classes")
+    save(owner.workspace, "peer-owner", (e for e in tap.exchanges if e.path in reports))
 
 
 def has_pushes(exchange: Exchange) -> bool:
@@ -70,6 +72,7 @@ def record(workspace: Workspace) -> None:
     owner = Node(workspace, 1, "--voters 1")
     tap = Tap(owner)
     owner.start().activate_configured_policy()
+    owner.ok("POST /admin/policies/shadow", {"digest": "least-ratio"})
     write_stream(owner)
     owner.kill()
     workspace.archive("peer-owner", owner.data, "store")

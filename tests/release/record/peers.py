@@ -71,6 +71,7 @@ def record_leader(workspace: Workspace) -> None:
     learner.ok("GET /s/a")
     learner.ok("GET /s/a?offset=-1&live=long-poll")
     learner.ok("PUT /s/__ds/subscriptions/pull", {"type": "pull-wake", "pattern": "a", "wake_stream": "wake"})
+    learner.ok("PATCH /s/__ds/subscriptions/pull", {"description": "changed"})
     learner.ok("GET /admin/streams/s/a")
     learner.ok("POST /admin/policies/shadow", {"digest": "least-ratio"})
     time.sleep(1)

@@ -15,6 +15,7 @@ CENTURY = 100 * 365 * 86400
 DAY = "86400"
 ERASED = "these bytes are erased;"
 SUBSCRIPTIONS = "/s/__ds/subscriptions"
+UNCHANGED = {"type": "pull-wake", "pattern": "none/*", "wake_stream": "wake"}
 PERMISSIONS = ["create", "append", "read", "delete", "list", "subscribe", "trim"]
 # The replay starts its node with these too. A busy machine must not make the stored tokens stale.
 AUTH_FLAGS = "--auth required --auth-max-staleness 60s"
@@ -73,6 +74,8 @@ class Workload:
             node.ok(f"PUT {SUBSCRIPTIONS}/{name}", pull)
         webhook = {"url": f"http://{node.address('listen')}/hook"}
         node.ok(f"PUT {SUBSCRIPTIONS}/hook", {"type": "webhook", "pattern": "none/*", "webhook": webhook})
+        node.ok(f"PUT {SUBSCRIPTIONS}/changed", UNCHANGED)
+        node.ok(f"PATCH {SUBSCRIPTIONS}/changed", {"description": "committed"})
         first = self.write("PUT", "plain", "one;")
         self.write("POST", "plain", "two;", {"stream-seq": "a"})
         self.fork("fork", "plain", first)
@@ -156,6 +159,7 @@ class Workload:
         limits = {"expires": "36500d", "request_rate": 1000, "byte_rate": 1 << 20}
         self.create_token("reader", "/s/plain", ["read"], limits)
         node.ok(f"DELETE /admin/tokens/{self.tokens['revoked']['id']}")
+        node.ok(f"PATCH {SUBSCRIPTIONS}/changed", {"lease_ttl_ms": 5000})
         for name in ("deleted", "deleted-source"):
             node.ok(f"DELETE /s/{name}")
             del self.offsets[name]
@@ -226,8 +230,15 @@ def check_quotas(t: Transcript) -> None:
     t.http(403, "POST /s/tenants/full/1", "more;", TEXT)
 
 
+def check_changed_subscription(t: Transcript) -> None:
+    """It has both changes, and its original settings are still known."""
+    changed = t.http(200, f"PUT {SUBSCRIPTIONS}/changed", UNCHANGED).json()
+    assert (changed["description"], changed["lease_ttl_ms"]) == ("committed", 5000)
+
+
 def check_policy(t: Transcript) -> None:
-    """The configuration, the failure mode and the rollback target are those that were stored."""
+    """The configuration, the failure mode, the audit trail and the rollback target are those that were stored."""
+    t.cli("policy log --json")
     t.cli("policy config", text=True)
     t.http(429, "GET /s/plain", "", {"x-status": "429"})
     for name in ("refused", "panic"):
@@ -320,6 +331,7 @@ def record(workspace: Workspace, name: str, wal_flags: str, database: Database |
     check_quotas(t)
     assert t.http(200, "GET /s/__ds/jwks.json").json() == keys
     check_subscriptions(t, workload)
+    check_changed_subscription(t)
     t.http(200, "GET /admin/nodes/1")
     t.http(204, "POST /s/trimmed", "new;", TEXT)
     t.http(200, "GET /admin/streams/s/trimmed")
@@ -360,6 +372,7 @@ def record_backup(workspace: Workspace) -> None:
     check_quotas(t)
     t.http(200, "GET /s/__ds/jwks.json")
     t.http(200, f"GET {SUBSCRIPTIONS}/hook")
+    check_changed_subscription(t)
     check_policy(t)
     t.save("backup")
 
