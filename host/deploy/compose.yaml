@@ -14,6 +14,8 @@ x-node: &node
   stop_grace_period: 30s
   mem_limit: 1g
   read_only: true
+  # The group of the credentials. In a rootless engine, it appears as `root`.
+  group_add: ["${CREDENTIALS_GID:-65532}", root]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   depends_on:

@@ -13,9 +13,10 @@ use std::collections::BTreeSet;
 /// Headers that a web page can always read (Fetch, "CORS-safelisted response-header name").
 const SAFELISTED: [&str; 3] = ["cache-control", "content-length", "content-type"];
 /// Transport and browser security headers, which a page does not need.
-const NOT_FOR_PAGES: [&str; 7] = [
+const NOT_FOR_PAGES: [&str; 8] = [
     "allow",
     "connection",
+    "content-security-policy",
     "cross-origin-resource-policy",
     "date",
     "transfer-encoding",
@@ -123,6 +124,12 @@ async fn cover_owner(coverage: &mut Coverage, node: &Node) -> Result<()> {
     let head = coverage.request(node, 200, "GET", text, &[("accept-encoding", "gzip")], "").await?;
     let cached = [("accept-encoding", "gzip"), ("if-none-match", head.header("etag").context("no ETag")?)];
     coverage.request(node, 304, "GET", text, &cached, "").await?;
+
+    let page = "/described/page";
+    coverage.request(node, 201, "PUT", page, &[("content-type", "text/html")], "<p>").await?;
+    for method in ["GET", "HEAD"] {
+        coverage.request(node, 200, method, page, &[], "").await?;
+    }
 
     let stream = "/described/plain";
     coverage.request(node, 204, "POST", stream, &[BYTES, ANY_TAG], "one").await?;
@@ -493,6 +500,7 @@ fn client_responses_are_documented_and_allow_cors() {
             "{subscription}/streams 429",
             "__ds/streams",
             "__ds/usage",
+            "__ds/subscriptions ",
             "__ds/signed-urls",
             "__ds/appends 401",
             "__ds/appends 429",

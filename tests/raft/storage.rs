@@ -370,7 +370,7 @@ fn files_of_another_version_are_kept() {
             for words in ["this program reads version", "start the version of headwater that wrote it"] {
                 assert!(error.contains(words), "{error}");
             }
-            assert!(!error.contains("empty the data directory"), "{error}");
+            assert!(!error.contains("an empty --data directory"), "{error}");
             world.disk("n2").restore(good.clone());
         }
         // The others purge past its log, and their snapshots get an unknown version.

@@ -102,13 +102,11 @@ async fn remembers_which_labels_were_overridden(release: Release) -> Result<()> 
     let sandbox = Sandbox::restore(release, INTERRUPTED).await?;
     let labels = [("zone".into(), "a".into()), ("rack".into(), "r1".into())];
     let server = sandbox.serve(1, |config| config.labels = labels.into()).await?;
-    let problem = eventually("the warning about the labels", || async {
-        let report = Client::new().get(server.url("/admin/problems")).send().await?.json()?;
-        let problems = report.as_array().context("no list of problems")?;
-        let found = problems.iter().find(|problem| problem["code"] == "labels_ignored");
-        found.map(ToString::to_string).with_context(|| report.to_string())
+    eventually("the label of the changed flag", || async {
+        let node = Client::new().get(server.url("/admin/nodes/1")).send().await?.json()?;
+        let labels = node["labels"].as_object().context("no labels")?;
+        ensure!(labels.contains_key("rack") && node["labels"]["zone"] != "a", "{node}");
+        Ok(())
     })
-    .await?;
-    ensure!(problem.contains("rack=r1") && !problem.contains("zone=a"), "{problem}");
-    Ok(())
+    .await
 }

@@ -1,7 +1,7 @@
 //! The releases, access to their fixtures, and the guard against changing them.
 
 use anyhow::{Context, Result, ensure};
-use headwater_metadata::version::{V14, V15, V16, V17, V18, V19, V20};
+use headwater_metadata::version::{V14, V15, V16, V17, V18, V19, V20, V21};
 use headwater_policy::digest_of;
 use serde::de::DeserializeOwned;
 use std::fs;
@@ -93,6 +93,14 @@ pub const RELEASE_0DD7ACE6: Release = Release {
     checksums: "40d436831b0def9e488b0c9dc7644a0c8ecf4a740f09e8411d88c61ebe16c8e8",
 };
 
+pub const RELEASE_2E83B061: Release = Release {
+    commit: "2e83b061",
+    version: "0.1.7",
+    cluster_version: V21,
+    database_started: None,
+    checksums: "a41fcb419325706650c329ff3215d6f297373d904b58f20c7a4e4794c3a9338f",
+};
+
 /// The binary of the previous release, which only the long tests have.
 pub fn previous_binary() -> Result<PathBuf> {
     let path = std::env::var_os("HEADWATER_TEST_PREVIOUS_BINARY");
@@ -113,7 +121,7 @@ macro_rules! test_releases {
         $($crate::fixtures::test_releases!(@$releases $test);)+
     };
     (@all $test:ident) => {
-        $crate::fixtures::test_releases!(@[until_c0fca0aa, r0dd7ace6] $test);
+        $crate::fixtures::test_releases!(@[until_c0fca0aa, r0dd7ace6, r2e83b061] $test);
     };
     (@until_c0fca0aa $test:ident) => {
         $crate::fixtures::test_releases!(@[until_7075317b, c0fca0aa] $test);
@@ -151,6 +159,9 @@ macro_rules! test_releases {
     (@r0dd7ace6 $test:ident) => {
         $crate::fixtures::test_releases!(@one $test, release_0dd7ace6, RELEASE_0DD7ACE6);
     };
+    (@r2e83b061 $test:ident) => {
+        $crate::fixtures::test_releases!(@one $test, release_2e83b061, RELEASE_2E83B061);
+    };
     (@one $test:ident, $name:ident, $release:ident) => {
         #[tokio::test]
         async fn $name() -> anyhow::Result<()> {
@@ -169,7 +180,7 @@ impl Release {
     pub fn policies(self) -> PathBuf {
         let source = match self.commit {
             "da8f3764" => RELEASE_F6034DE6,
-            "7075317b" | "c0fca0aa" | "0dd7ace6" => RELEASE_E64C2242,
+            "7075317b" | "c0fca0aa" | "0dd7ace6" | "2e83b061" => RELEASE_E64C2242,
             _ => self,
         };
         source.path("policy")

@@ -8,6 +8,9 @@ use std::collections::BTreeMap;
 
 test_releases!(all: released_arguments_are_still_offered);
 
+/// Up to release 0.1.7, their defaults let anyone in, or let a policy fail open.
+const WITHOUT_DEFAULT: [&str; 3] = ["--auth <", "--cors-origin <", "--initial-policy-on-failure <"];
+
 #[derive(Deserialize)]
 struct Subcommand {
     command: Vec<String>,
@@ -62,9 +65,12 @@ async fn released_arguments_are_still_offered(release: Release) -> Result<()> {
             sandbox.command().args(&released.command).arg(flag).env("COLUMNS", "10000").output().await?;
         let help = String::from_utf8(output.stdout)?;
         let current = arguments(&help);
-        for (syntax, annotations) in &released.arguments {
+        for (syntax, mut annotations) in released.arguments {
+            if WITHOUT_DEFAULT.iter().any(|flag| syntax.starts_with(flag)) {
+                annotations.remove("default");
+            }
             let found = current.iter().any(|(current, description)| {
-                same_syntax(syntax, current)
+                same_syntax(&syntax, current)
                     && annotations.iter().all(|(key, value)| has_annotation(description, key, value))
             });
             if !found {

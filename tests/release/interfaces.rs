@@ -21,7 +21,7 @@ test_releases!(
     log_filter_and_json_keys,
 );
 test_releases!(all: the_binary_and_the_chart_have_a_new_version);
-test_releases!([da8f3764, e64c2242, r7075317b, c0fca0aa, r0dd7ace6]: added_commands_routes_and_metrics);
+test_releases!([da8f3764, e64c2242, r7075317b, c0fca0aa, r0dd7ace6, r2e83b061]: added_commands_routes_and_metrics);
 test_releases!(since_3b67e78: diagnosis_tokens_backups_and_removal);
 test_releases!(since_d5eec1cb: wit_interfaces_are_unchanged);
 
@@ -60,7 +60,7 @@ const VOLATILE_IN_ADDITIONS: &[&str] = &[
     // The cost of a policy.
     "used", "total_place_fuel", "placements_per_second",
     // Times, and messages that mention them.
-    "decisions.age_seconds", "rejections.age_seconds", "caveats", "lockouts",
+    "age_seconds", "caveats", "lockouts",
 ];
 
 async fn start_node(sandbox: &Sandbox, id: u16, zone: &str) -> Result<Server> {

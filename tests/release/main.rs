@@ -4,6 +4,7 @@
 
 mod arm;
 mod auto_restore;
+mod changelog;
 mod chats;
 mod compare;
 mod fixtures;

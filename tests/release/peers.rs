@@ -16,13 +16,14 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::timeout;
 
-test_releases!(until_c0fca0aa: leads_a_release_node);
-test_releases!(until_7075317b: rejects_an_unsupported_rpc, follows_a_release_leader_to_the_same_state);
-test_releases!(r0dd7ace6: reports_the_same_classes_of_requests, pushes_the_same_frames);
+test_releases!([until_c0fca0aa, r2e83b061]: leads_a_release_node);
+test_releases!([until_7075317b, r2e83b061]: rejects_an_unsupported_rpc, follows_a_release_leader_to_the_same_state);
+test_releases!([r0dd7ace6, r2e83b061]: reports_the_same_classes_of_requests, pushes_the_same_frames);
 
 /// Bodies are in hex.
 #[derive(Deserialize)]
@@ -150,46 +151,58 @@ fn stable_part(path: &str, body: &[u8]) -> Result<String> {
             type Counters = ([u64; 4], Vec<u64>);
             Encoding::Postcard.decode::<Vec<(Duration, Counters)>>(body).map(|_| String::new())?
         }
-        "/forward/request-classes" => request_classes(body)?,
+        "/forward/request-classes" => {
+            #[derive(Debug, Deserialize)]
+            #[expect(dead_code, reason = "only printed")]
+            enum Verdict {
+                Reject(u16, String),
+                Serve,
+            }
+            Encoding::Postcard.decode::<ClassReport<Verdict>>(body)?.classes()
+        }
+        "/forward/shadow-classes" => {
+            type Shadowed = ([u8; 32], ClassReport<(String, String, String)>);
+            Encoding::Postcard.decode::<Shadowed>(body)?.1.classes()
+        }
         _ => format!("{body:02x?}"),
     })
 }
 
-/// The classes in a report, in order, without their times and the ownership in their examples.
-fn request_classes(body: &[u8]) -> Result<String> {
-    type Operation = u32;
-    type Key = (Operation, (String, u16, Option<u64>), Option<(IpAddr, u8)>);
-    type RequestData = (String, String, Option<IpAddr>, BTreeMap<String, String>);
-    type Example = (Operation, Ownership, RequestData, Vec<String>);
-    type Decision = (Verdict, u64, u64, u64, Example, u64);
-    type Report = (Vec<(Key, Vec<Decision>)>, Option<Duration>, u64, u64);
-    #[derive(Deserialize)]
-    #[expect(dead_code, reason = "only decoded")]
-    enum Ownership {
-        Unregistered,
-        Unplaced,
-        Placed(u64),
-        Opened(u64),
-        Transferring(u64, u64),
-        Closed(u64),
-    }
-    #[derive(Debug, Deserialize)]
-    #[expect(dead_code, reason = "only printed")]
-    enum Verdict {
-        Reject(u16, String),
-        Serve,
-    }
+type Operation = u32;
+type ClassKey = (Operation, (String, u16, Option<u64>), Option<(IpAddr, u8)>);
+type RequestData = (String, String, Option<IpAddr>, BTreeMap<String, String>);
+type Example = (Operation, Ownership, RequestData, Vec<String>);
+type Class<V> = (ClassKey, Vec<(V, u64, u64, u64, Example, u64)>);
 
-    let (classes, ..) = Encoding::Postcard.decode::<Report>(body)?;
-    let mut lines = Vec::new();
-    for (key, decisions) in classes {
-        for (verdict, count, _, _, (operation, _, data, headers), _) in decisions {
-            lines.push(format!("{key:?} {verdict:?} {count} {operation} {data:?} {headers:?}"));
+#[derive(Deserialize)]
+#[expect(dead_code, reason = "only decoded")]
+enum Ownership {
+    Unregistered,
+    Unplaced,
+    Placed(u64),
+    Opened(u64),
+    Transferring(u64, u64),
+    Closed(u64),
+}
+
+/// Classes of requests, with verdicts of type `V`.
+#[derive(Deserialize)]
+#[expect(dead_code, reason = "only decoded")]
+struct ClassReport<V>(Vec<Class<V>>, Option<Duration>, u64, u64);
+
+impl<V: Debug> ClassReport<V> {
+    /// The classes in order, without their times and the ownership in their examples.
+    fn classes(self) -> String {
+        let mut lines = Vec::new();
+        for (key, decisions) in self.0 {
+            for (verdict, count, _, _, (operation, _, data, headers), _) in decisions {
+                lines.push(format!("{key:?} {verdict:?} {count} {operation} {data:?} {headers:?}"));
+            }
         }
-    }
 
-    lines.sort();
-    Ok(lines.join(", "))
+        lines.sort();
+        lines.join(", ")
+    }
 }
 
 impl Exchange {
@@ -255,7 +268,8 @@ async fn follows_a_release_leader_to_the_same_state(release: Release) -> Result<
 async fn reports_the_same_classes_of_requests(release: Release) -> Result<()> {
     let sandbox = Sandbox::restore(release, "peer-owner").await?;
     let server = sandbox.serve(1, |_| ()).await?;
-    Replay { sandbox: &sandbox, server: Some(&server), volatile: &["detail"] }
+    // The policy reads a header, so its reads have become private.
+    Replay { sandbox: &sandbox, server: Some(&server), volatile: &["detail", "cache-control"] }
         .run("peer-owner-requests")
         .await?;
     replay(release, "peer-owner", &server).await

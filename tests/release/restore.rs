@@ -9,7 +9,7 @@ use headwater_node::config::WalForm;
 use std::fs;
 
 test_releases!(
-    [since_3b67e78, da8f3764, e64c2242, r7075317b]: restores_an_archive_with_a_file_wal,
+    [since_3b67e78, da8f3764, e64c2242, r7075317b, r2e83b061]: restores_an_archive_with_a_file_wal,
     verifies_and_restores_a_backup,
 );
 test_releases!(since_3b67e78: restores_an_archive_with_an_object_wal);

@@ -153,6 +153,11 @@ impl Sandbox {
         if let Some(at) = flags.iter().position(|flag| *flag == "--admin-token-file") {
             config.admin_token_file = flags.drain(at..at + 2).nth(1).map(PathBuf::from);
         }
+        // Releases up to 0.1.7 served any origin without `--auth`, and generated no admin token.
+        if !flags.iter().any(|flag| ["--auth", "--single"].contains(flag)) {
+            flags.push("--auth=none");
+        }
+        flags.push("--no-admin-token");
         let settings = headwater_node_server::compat::settings(config, &flags)?;
         let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
         match runtime.spawn(headwater_node_server::start(settings, self.env.clone(), None)).await? {

@@ -1,7 +1,7 @@
 //! The current build continues a container that a release ran with `--single`, and either can stand by for the other.
 
 use crate::compare::differences;
-use crate::fixtures::{RELEASE_0DD7ACE6, Release, previous_binary, test_releases};
+use crate::fixtures::{RELEASE_2E83B061, Release, previous_binary, test_releases};
 use crate::restore::restore_from_archive;
 use crate::sandbox::Sandbox;
 use crate::storage::VOLATILE;
@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::process::{Child, Command};
 
 test_releases!(
-    [r7075317b, c0fca0aa, r0dd7ace6]: restarts_a_killed_container,
+    [r7075317b, c0fca0aa, r0dd7ace6, r2e83b061]: restarts_a_killed_container,
     replaces_a_killed_container,
     restores_a_killed_container_by_hand,
     answers_the_probe_of_a_released_standby,
@@ -109,7 +109,7 @@ impl Container {
 }
 
 async fn stand_by_and_return(standby: &Path, successor: &Path, has_peer_port: bool) -> Result<()> {
-    let sandbox = Sandbox::restore(RELEASE_0DD7ACE6, FIXTURE).await?;
+    let sandbox = Sandbox::restore(RELEASE_2E83B061, FIXTURE).await?;
     let client = Client::new().with_token(&fs::read_to_string(sandbox.root().join("app-token"))?)?;
     let standby = Container::start(standby, &sandbox, has_peer_port).await?;
     let mut successor = Container::start(successor, &sandbox, has_peer_port).await?;

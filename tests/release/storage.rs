@@ -6,7 +6,7 @@ use crate::transcript::Replay;
 use anyhow::Result;
 use headwater_node::config::WalForm;
 
-test_releases!(until_7075317b: recovers_a_node_with_a_file_wal);
+test_releases!([until_7075317b, r2e83b061]: recovers_a_node_with_a_file_wal);
 test_releases!(since_089f542: recovers_a_node_with_an_object_wal);
 test_releases!(since_d5eec1cb: recovers_a_node_with_a_wal_store, recovers_a_node_on_postgres);
 test_releases!(since_f6034de6: keeps_a_node_set_aside_and_a_policy_on_probation);

@@ -1,13 +1,16 @@
 //! Replays recorded HTTP requests and CLI commands, and compares their results.
 
+use crate::changelog;
 use crate::compare::differences;
 use crate::sandbox::{ROOT, Sandbox, Server};
 use anyhow::{Context, Result, ensure};
 use headwater_harness::{Client, eventually};
+use headwater_metadata::View;
 use headwater_metadata::version::V17;
 use headwater_node::http::offset;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
@@ -18,23 +21,49 @@ const URL: &str = "{url}";
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct Step {
+pub struct Step {
     /// `METHOD /path`, or empty for a command or a file.
-    http: String,
+    pub http: String,
     headers: BTreeMap<String, String>,
     /// Text, `@file` or JSON.
-    body: Value,
+    pub body: Value,
     /// Arguments, optionally followed by `> file`.
-    cli: String,
-    env: BTreeMap<String, String>,
+    pub cli: String,
+    pub env: BTreeMap<String, String>,
     /// A file to create from `body`.
-    file: String,
+    pub file: String,
     /// The step waits for background work.
     poll: bool,
-    /// Its streams were created by this build.
-    #[serde(skip)]
-    is_new: bool,
-    expect: Value,
+    pub expect: Value,
+}
+
+/// The streams of a replay whose offsets this build has chosen.
+struct NewOffsets {
+    has_recorded_streams: bool,
+    created: RefCell<BTreeSet<String>>,
+    /// The recorded streams that were appended to after a restore.
+    continued: RefCell<BTreeSet<String>>,
+}
+
+impl NewOffsets {
+    /// Takes note of a step that has run, and tells whether its result has such offsets.
+    fn appear_in(&self, step: &Step, view: &View) -> bool {
+        let (method, path) = step.http.split_once(' ').unwrap_or_default();
+        let name = path.split('?').next().unwrap_or_default();
+        let mut created = self.created.borrow_mut();
+        let mut continued = self.continued.borrow_mut();
+
+        let has_new_lineage = view.stream_by_name(name).is_some_and(|stream| stream.offsets != stream.id);
+        created.extend((method == "PUT").then(|| path.to_owned()));
+        continued.extend((method == "POST" && has_new_lineage).then(|| name.to_owned()));
+
+        // A restore also skips stream ids, and a claim lists the tails of other streams.
+        let was_restored = !continued.is_empty();
+        let ids_differ = was_restored || view.version() >= V17;
+        continued.contains(name)
+            || (was_restored && name.ends_with("/claim"))
+            || (ids_differ && (!self.has_recorded_streams || created.contains(path)))
+    }
 }
 
 /// Keeps only the positions in offsets and entity tags. For a new stream, the rest differs between clusters.
@@ -93,18 +122,13 @@ impl Replay<'_> {
         let reads = steps.iter().take_while(is_read).count();
         // The other transcripts begin with an empty cluster.
         let has_recorded_streams = name.starts_with("wal-") || name.starts_with("backup");
-        let is_salted = self.server.is_some_and(|server| server.parts.metadata.view().version() >= V17);
-        let mut created = BTreeSet::new();
+        let new =
+            NewOffsets { has_recorded_streams, created: RefCell::default(), continued: RefCell::default() };
         for (line, mut step) in (1..).zip(steps).filter(|(line, _)| include(*line, reads)) {
-            let (method, path) = step.http.split_once(' ').unwrap_or_default();
-            created.extend((method == "PUT").then(|| path.to_owned()));
-            step.is_new = is_salted && (!has_recorded_streams || created.contains(path));
-            if step.is_new {
-                keep_positions(&mut step.expect);
-            }
+            changelog::follow(&mut step);
             let result = match step.poll {
-                true => eventually("the recorded state", || self.check(&step)).await,
-                false => self.check(&step).await,
+                true => eventually("the recorded state", || self.check(&step, &new)).await,
+                false => self.check(&step, &new).await,
             };
             if let Err(error) = result {
                 failures.push(format!("{name}.jsonl:{line}: {}{}: {error:#}", step.http, step.cli));
@@ -117,7 +141,7 @@ impl Replay<'_> {
         Ok(())
     }
 
-    async fn check(&self, step: &Step) -> Result<()> {
+    async fn check(&self, step: &Step, new: &NewOffsets) -> Result<()> {
         if !step.file.is_empty() {
             let text = step.body.as_str().context("no file content")?;
             return Ok(fs::write(self.sandbox.root().join(&step.file), text)?);
@@ -134,10 +158,12 @@ impl Replay<'_> {
         let was_ipv4_only = is_single && self.sandbox.release.commit == "7075317b";
         let actual = if was_ipv4_only { actual.replace("[::]:", "0.0.0.0:") } else { actual };
         let mut actual = actual.replace(&self.root(), ROOT).parse()?;
-        if step.is_new {
+        let mut expected = step.expect.clone();
+        if self.server.is_some_and(|server| new.appear_in(step, &server.parts.metadata.view())) {
+            keep_positions(&mut expected);
             keep_positions(&mut actual);
         }
-        let differences = differences(&step.expect, &actual, self.volatile);
+        let differences = differences(&expected, &actual, self.volatile);
         ensure!(differences.is_empty(), "{}", differences.join("; "));
         Ok(())
     }

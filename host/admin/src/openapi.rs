@@ -20,7 +20,7 @@ use utoipa::{IntoParams, IntoResponses, OpenApi as _, PartialSchema, ToSchema};
     ),
     servers((
         url = "http://127.0.0.1:4537",
-        description = "The default address. Addresses other than loopback require a token."
+        description = "The default address. It requires a token beyond loopback, and with `--auth required`."
     )),
     security(("token" = [])),
     components(schemas(ProblemDetails)),

@@ -21,7 +21,7 @@ pub struct RetentionRequest {
     /// Maximum age, such as `7d`. At least one second.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub age: Option<String>,
-    /// Maximum size in bytes.
+    /// Maximum size in bytes. At least 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
 }

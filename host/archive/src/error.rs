@@ -40,8 +40,8 @@ pub enum ArchiveError {
     },
     /// A restore has ended this archive.
     #[error(
-        "`headwater restore` has replaced this cluster. Empty the data directory to join the restored cluster, \
-         or rerun the restore if it was interrupted"
+        "`headwater restore` has replaced this cluster. Use an empty --data directory to join the restored \
+         cluster, or rerun the restore if it was interrupted"
     )]
     Superseded,
     /// Another process of the only voter has continued the archive.

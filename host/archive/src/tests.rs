@@ -178,7 +178,8 @@ async fn a_scrub_finds_any_flipped_bit_of_a_snapshot() {
             let len = if *object == key && objects.len() > 1 { 18 } else { intact.len() };
             for at in 0..len {
                 let mut flipped = intact.to_vec();
-                flipped[at] ^= 1 << ((at + 2) % 8);
+                // Byte 8 is the version, which has no checksum. Its low bits give others that read the same rows.
+                flipped[at] ^= 1 << ((at + 7) % 8);
                 store.overwrite_object(object, flipped.into()).await.unwrap();
                 assert!(check().await.is_err(), "byte {at} of {object}");
             }

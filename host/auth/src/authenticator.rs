@@ -71,7 +71,7 @@ impl Options {
     pub async fn load(self, env: &Env) -> anyhow::Result<Loaded> {
         let jwks = self.jwt.as_ref().map(|jwt| Arc::new(Jwks::new(env.clone(), jwt.jwks.clone())));
         if let (Some(jwks), Some(JwtOptions { jwks: JwksSource::File(_), .. })) = (&jwks, &self.jwt) {
-            jwks.refresh(Duration::ZERO).await?;
+            jwks.load_first().await?;
         }
         Ok(Loaded { options: self, jwks })
     }
@@ -247,12 +247,13 @@ impl Authenticator {
         if result.as_ref().err() == Some(&jwt::UNKNOWN_KEY) {
             // The issuer may have added a key. Spawned, so that a client cannot cancel the load by disconnecting.
             let _ = tokio::spawn(self.clone().look_for_new_key()).await;
-            let current = keys();
-            if current.is_empty() {
+            if self.jwks.as_deref().is_none_or(Jwks::awaits_keys) {
                 return Err(Denial::Unavailable(
                     "cannot check the JWT: the issuer's keys are not loaded yet",
                 ));
             }
+
+            let current = keys();
             if !Arc::ptr_eq(&current, &tried) {
                 result = jwt::verify(text, &current, options, self.env.now_ms());
             }

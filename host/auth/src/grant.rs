@@ -1,7 +1,7 @@
 //! The results of checking a credential.
 
 use crate::app_token::AppToken;
-use crate::jwks::Key;
+use crate::key::Key;
 use crate::rate::Limiter;
 use crate::scope::{Permission, Scope};
 use headwater_metadata::access::TokenId;

@@ -1,26 +1,25 @@
 //! Loads and refreshes the public keys of the JWT issuer (RFC 7517).
 
-use crate::algorithm;
-use anyhow::{Context, Result, bail, ensure};
+use crate::key::{Key, KeySet};
+use anyhow::{Context, Result, bail};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use headwater_env::Env;
-use headwater_node_protocol::json::strip_bom;
 use http::{Request, header};
-use jsonwebtoken::jwk::{Jwk, PublicKeyUse, ThumbprintHash};
-use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey};
-use serde::{Deserialize, Serialize, Serializer};
-use serde_json::{Value, json};
+use serde::{Serialize, Serializer};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use url::{Host, Position, Url};
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(4);
+/// How many skipped keys of a set are logged.
+const MAX_NAMED: usize = 32;
 
 /// Where the key set is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,40 +69,6 @@ impl Serialize for JwksSource {
     }
 }
 
-/// A public key of the issuer.
-pub struct Key {
-    jwk: Jwk,
-    pub decoding: DecodingKey,
-}
-
-impl Key {
-    /// `None` unless it is a public signature key of a supported type.
-    fn parse(value: &Value) -> Option<Key> {
-        let mut jwk = Jwk::deserialize(value).ok()?;
-        if let Some(name) = value["alg"].as_str() {
-            jwk.common.key_algorithm = Some(algorithm::parse(name)?.into());
-        }
-        let decoding = DecodingKey::from_jwk(&jwk).ok()?;
-        let signs = matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature));
-        // Anyone who can read the set could sign with a symmetric key.
-        (signs && decoding.family() != AlgorithmFamily::Hmac).then_some(Key { jwk, decoding })
-    }
-
-    /// Identifies the key material, whatever its id or its place in the set (RFC 7638).
-    fn thumbprint(&self) -> String {
-        // A key whose curve does not fit its type has none.
-        self.jwk.thumbprint(ThumbprintHash::SHA256).unwrap_or_else(|_| json!(self.jwk.algorithm).to_string())
-    }
-
-    /// Whether it may have signed a JWT with this algorithm and key id.
-    pub fn matches(&self, algorithm: Algorithm, id: Option<&str>) -> bool {
-        let common = &self.jwk.common;
-        self.decoding.family() == algorithm.family()
-            && common.key_algorithm.is_none_or(|own| own == algorithm.into())
-            && id.zip(common.key_id.as_deref()).is_none_or(|(id, own)| id == own)
-    }
-}
-
 /// The keys that a node has from a file. Unlike those at a URL, they can differ between deployments.
 #[derive(Clone)]
 pub struct KeyFile(pub(crate) Arc<Jwks>);
@@ -132,6 +97,10 @@ pub struct Jwks {
     source: JwksSource,
     /// Empty until the first load.
     pub keys: ArcSwap<Vec<Arc<Key>>>,
+    /// Whether the issuer's last set had no usable key.
+    is_set_empty: AtomicBool,
+    /// Why the last set's other keys are unusable.
+    skipped: parking_lot::Mutex<Vec<String>>,
     /// The thumbprints of the keys that a load skips.
     disabled: parking_lot::Mutex<BTreeSet<String>>,
     /// When the last attempt ended. Held during an attempt.
@@ -153,15 +122,32 @@ impl Jwks {
             env,
             source,
             keys: ArcSwap::default(),
+            is_set_empty: AtomicBool::new(false),
+            skipped: Default::default(),
             disabled: Default::default(),
             attempted: Mutex::default(),
             failure: Default::default(),
         }
     }
 
+    /// The first load of a file, in which a set without usable keys is a mistake.
+    pub async fn load_first(&self) -> Result<()> {
+        self.refresh(Duration::ZERO).await?;
+        if self.is_set_empty.load(Relaxed) {
+            let causes: String = self.skipped.lock().iter().map(|key| format!("; {key}")).collect();
+            bail!("cannot load --jwks {}: it has no usable signature key{causes}", self.source);
+        }
+        Ok(())
+    }
+
+    /// Whether this node has no key, although the issuer may have one.
+    pub fn awaits_keys(&self) -> bool {
+        self.keys.load().is_empty() && !self.is_set_empty.load(Relaxed)
+    }
+
     /// Whether valid JWTs may be refused because the keys cannot be loaded.
     pub fn lacks_keys(&self) -> bool {
-        self.keys.load().is_empty() || self.failure.lock().is_some_and(|failure| failure.is_key_wanted)
+        self.awaits_keys() || self.failure.lock().is_some_and(|failure| failure.is_key_wanted)
     }
 
     /// Notes that a JWT has needed an unknown key. That matters only while loads fail.
@@ -186,7 +172,10 @@ impl Jwks {
         } else {
             self.failure.lock().get_or_insert_default();
         }
-        let mut loaded = loaded.with_context(|| format!("cannot load --jwks {}", self.source))?;
+
+        let set = loaded.with_context(|| format!("cannot load --jwks {}", self.source))?;
+        self.report_unusable(&set);
+        let mut loaded = set.keys;
         loaded.retain(|key| !self.disabled.lock().contains(&key.thumbprint()));
 
         let old = self.keys.load_full();
@@ -201,40 +190,36 @@ impl Jwks {
         Ok(true)
     }
 
-    async fn load(&self) -> Result<Vec<Key>> {
+    /// Records what a set lacks, and logs it unless the previous set lacked the same.
+    fn report_unusable(&self, set: &KeySet) {
+        let mut skipped = self.skipped.lock();
+        if *skipped != set.skipped {
+            for key in set.skipped.iter().take(MAX_NAMED) {
+                tracing::warn!(source = %self.source, "skipped the JWT issuer's {key}");
+            }
+            skipped.clone_from(&set.skipped);
+        }
+
+        let was_empty = self.is_set_empty.swap(set.keys.is_empty(), Relaxed);
+        if set.keys.is_empty() && !was_empty {
+            tracing::warn!(source = %self.source, "the JWT issuer has no usable key, so every JWT is refused");
+        }
+    }
+
+    async fn load(&self) -> Result<KeySet> {
         match &self.source {
             JwksSource::Url(url) => {
                 let request =
                     Request::builder().header(header::ACCEPT, "application/json").body(Bytes::new())?;
-                parse(headwater_node_outbound::send(&self.env, url, request).await?.body())
+                KeySet::parse(headwater_node_outbound::send(&self.env, url, request).await?.body())
             }
             JwksSource::File(path) => {
                 let disk = self.env.disk.clone();
                 let path = path.clone();
-                parse(&self.env.blocking(move || disk.read(&path)).await?)
+                KeySet::parse(&self.env.blocking(move || disk.read(&path)).await?)
             }
         }
     }
-}
-
-pub fn parse(bytes: &[u8]) -> Result<Vec<Key>> {
-    const EXPECTED: &str = r#"expected a JSON Web Key Set in UTF-8, such as {"keys": [...]}"#;
-    let document: Value = serde_json::from_slice(strip_bom(bytes)).context(EXPECTED)?;
-    let listed = match (document["keys"].as_array(), document["jwks_uri"].as_str()) {
-        (Some(listed), _) => listed,
-        (None, Some(url)) => bail!("it is an OpenID configuration: use its `jwks_uri`, {url:?}"),
-        (None, None) => bail!(EXPECTED),
-    };
-    let keys: Vec<Key> = listed.iter().filter_map(Key::parse).collect();
-    let kinds =
-        listed.iter().filter_map(|key| ["alg", "crv", "kty"].iter().find_map(|name| key[*name].as_str()));
-    ensure!(
-        !keys.is_empty(),
-        "it has no signature key for {}; found {:?}",
-        algorithm::SUPPORTED,
-        Vec::from_iter(kinds.take(8))
-    );
-    Ok(keys)
 }
 
 #[cfg(test)]
@@ -253,12 +238,18 @@ mod tests {
         assert_eq!(source.to_string(), "https://id.example/keys");
     }
 
-    #[test]
-    fn unusable_keys_are_skipped() {
-        let unusable =
-            r#"{"kty":"oct","k":"AAAA"},{"kty":"RSA","use":"enc","n":"AQAB","e":"AQAB"},{"kty":"new"},7"#;
-        assert!(parse(format!(r#"{{"keys":[{unusable}]}}"#).as_bytes()).is_err());
-        let set = format!("\u{feff}{{\"keys\":[{unusable},{}]}}", r#"{"kty":"RSA","n":"AQAB","e":"AQAB"}"#);
-        assert_eq!(parse(set.as_bytes()).unwrap().len(), 1);
+    #[tokio::test]
+    async fn a_file_without_a_usable_key_stops_the_start() {
+        let env = headwater_env::sim::World::new(1).env("n");
+        let file = PathBuf::from("/etc/keys");
+        env.disk.create_dir_all(file.parent().unwrap()).unwrap();
+        for (keys, expected) in
+            [("", "no usable signature key"), (r#"{"kid":"a","kty":"oct"}"#, r#"key "a""#)]
+        {
+            env.disk.write_atomic(&file, format!(r#"{{"keys":[{keys}]}}"#).as_bytes()).unwrap();
+            let error =
+                Jwks::new(env.clone(), JwksSource::File(file.clone())).load_first().await.unwrap_err();
+            assert!(error.to_string().contains(expected), "{error}");
+        }
     }
 }

@@ -5,7 +5,8 @@
 use crate::algorithm;
 use crate::claims::Claims;
 use crate::grant::{Denial, Grant, Holder};
-use crate::jwks::{JwksSource, Key};
+use crate::jwks::JwksSource;
+use crate::key::Key;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use headwater_metadata::sha256;

@@ -1,14 +1,15 @@
 //! JWTs and key sets in the shapes that common issuers document.
 
 use crate::Permission::{Append, Read};
-use crate::jwks::{self, JwksSource};
+use crate::jwks::JwksSource;
 use crate::jwt::{self, JwtOptions};
+use crate::key::KeySet;
 use crate::{Denial, Grant};
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::rsa::KeySize;
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair, RSA_PKCS1_SHA256, RsaKeyPair};
 use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE, URL_SAFE_NO_PAD as BASE64};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ fn verify(
     claim: &str,
     sign: impl Fn(&[u8]) -> Vec<u8>,
 ) -> Result<Grant, Denial> {
-    let keys = jwks::parse(json!({ "keys": keys }).to_string().as_bytes()).unwrap();
+    let keys = KeySet::parse(json!({ "keys": keys }).to_string().as_bytes()).unwrap().keys;
     let claims = merge(json!({ "iss": "app", "sub": "user", "exp": 2 }), claims);
     let message = [header, claims].map(|part| BASE64.encode(part.to_string())).join(".");
     let text = format!("{message}.{}", BASE64.encode(sign(message.as_bytes())));
@@ -149,7 +150,7 @@ fn each_entry_of_the_configured_claim_has_its_own_permissions() {
 }
 
 #[test]
-fn unsupported_tokens_and_keys_are_named() {
+fn unsupported_tokens_are_named() {
     for (header, cause) in [
         (json!({ "alg": "ES512" }), r#""ES512" is not supported"#),
         (json!({ "alg": "HS256" }), r#""HS256" is not supported"#),
@@ -160,11 +161,26 @@ fn unsupported_tokens_and_keys_are_named() {
         let error = verify_ed25519("EdDSA", header, json!({ "aud": "streams" }), "headwater").err().unwrap();
         assert!(error.to_string().contains(cause), "{error}");
     }
-    for (document, cause) in [
-        (json!({ "keys": [{ "kty": "EC", "crv": "P-521", "alg": "ES512", "x": "AA", "y": "AA" }] }), "ES512"),
-        (json!({ "jwks_uri": "https://app.example/keys" }), "https://app.example/keys"),
+}
+
+#[test]
+fn a_key_may_have_a_leading_zero_or_padding() {
+    let pair = RsaKeyPair::generate(KeySize::Rsa2048).unwrap();
+    let modulus = pair.public_key().modulus().big_endian_without_leading_zero().to_vec();
+    let signed = [&[0], &modulus[..]].concat();
+    let sign = |message: &[u8]| {
+        let mut signature = vec![0; pair.public_modulus_len()];
+        pair.sign(&RSA_PKCS1_SHA256, &SystemRandom::new(), message, &mut signature).unwrap();
+        signature
+    };
+
+    for (n, e) in [
+        (BASE64.encode(&signed), "AAEAAQ"),
+        (URL_SAFE.encode(&modulus), "AQAB"),
+        (STANDARD.encode(&signed), "AQAB"),
     ] {
-        let error = jwks::parse(document.to_string().as_bytes()).err().unwrap();
-        assert!(error.to_string().contains(cause), "{error}");
+        let keys = json!([{ "kty": "RSA", "n": n, "e": e }]);
+        let result = verify(keys, json!({ "alg": "RS256" }), json!({ "aud": "streams" }), "headwater", sign);
+        assert!(result.is_ok(), "{n}");
     }
 }

@@ -20,6 +20,7 @@ mod jwks;
 mod jwt;
 #[cfg(test)]
 mod jwt_test;
+mod key;
 mod rate;
 mod refusals;
 mod scope;

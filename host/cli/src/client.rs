@@ -5,15 +5,17 @@ pub use crate::compat::Answer;
 use crate::credentials::{CaArgs, file_token, variable_token};
 use crate::output::format::sanitize;
 use crate::remedy;
+use crate::serve::data_directory;
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use clap::Args;
 use headwater_client::internal::{
-    Connector, ErrorBody, Proxies, Roots, Token, Transport, explain_foreign, is_gateway_error, node_url,
-    parse_url,
+    Connector, ErrorBody, Proxies, Roots, Token, Transport, explain_foreign, is_gateway_error, is_loopback,
+    node_url, parse_url,
 };
 use headwater_env::Env;
 use headwater_node_protocol::public_admin;
+use headwater_node_server::secret::admin_token_file;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
 use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
@@ -51,7 +53,7 @@ pub struct AdminArgs {
     )]
     pub token_file: Option<PathBuf>,
     /// Print JSON.
-    #[arg(long, env = "HEADWATER_JSON", global = true, value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "HEADWATER_JSON", global = true, value_parser = headwater_node_server::input::switch)]
     pub json: bool,
 }
 
@@ -104,7 +106,8 @@ impl Response {
         let problem = ErrorBody::deserialize(self.body).unwrap_or_default();
         let remedy = match self.status {
             StatusCode::UNAUTHORIZED => {
-                "; pass the admin token with --token-file FILE or in HEADWATER_ADMIN_TOKEN"
+                "; pass the admin token with --token-file FILE or in HEADWATER_ADMIN_TOKEN. A node that was given none \
+                 keeps its own in the file admin-token of its data directory"
             }
             StatusCode::FORBIDDEN => "; pass a token that allows this with --token-file FILE",
             _ => "",
@@ -176,8 +179,7 @@ impl AdminClient {
     /// Like [`AdminClient::new`], trusting `roots` instead of the system's CAs.
     pub(crate) fn with_roots(env: Env, args: &AdminArgs, roots: Roots) -> anyhow::Result<AdminClient> {
         let base = parse_url(&node_url(&args.url)?)?;
-        let token = args.token_file.as_ref().map(|file| file_token(&env, file, admin_bearer));
-        let token = token.unwrap_or_else(|| variable_token("HEADWATER_ADMIN_TOKEN"))?;
+        let token = admin_token(&env, args, &base)?;
         let transport = Transport::new(Connector::new(env.clone(), roots).with_proxies(Proxies::from_env()));
         Ok(AdminClient { env, transport, base, prefix: OnceLock::new(), token, timeout: DEFAULT_TIMEOUT })
     }
@@ -337,6 +339,21 @@ impl AdminClient {
     }
 }
 
+/// The token of the flag or the variable, or else the one that a node on this machine has generated.
+fn admin_token(env: &Env, args: &AdminArgs, base: &Url) -> anyhow::Result<Token> {
+    if let Some(file) = &args.token_file {
+        return file_token(env, file, admin_bearer);
+    }
+
+    let given = variable_token("HEADWATER_ADMIN_TOKEN")?;
+    if given.current().is_some() || !is_loopback(base) {
+        return Ok(given);
+    }
+
+    let file = data_directory::of_local_node(env).map(|data| admin_token_file(&data));
+    Ok(file.and_then(|file| file_token(env, &file, admin_bearer).ok()).unwrap_or_default())
+}
+
 /// Unlike a stream token, the admin token may be any text that fits in a header.
 fn admin_bearer(token: &str) -> anyhow::Result<HeaderValue> {
     Ok(HeaderValue::try_from(format!("Bearer {token}"))?)
@@ -439,7 +456,8 @@ mod tests {
             (
                 "401 X",
                 r#"{"detail":"no"}"#,
-                "no; pass the admin token with --token-file FILE or in HEADWATER_ADMIN_TOKEN",
+                "no; pass the admin token with --token-file FILE or in HEADWATER_ADMIN_TOKEN. A node that was given \
+                 none keeps its own in the file admin-token of its data directory",
             ),
             ("502 Bad Gateway", "<html>", "the admin API returned 502 Bad Gateway"),
             (

@@ -26,6 +26,7 @@ mod help;
 mod local_cluster;
 pub mod logging;
 mod memory;
+mod misspelling;
 #[cfg(test)]
 mod mock;
 mod nesting;
@@ -53,8 +54,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use futures_util::FutureExt;
 use headwater_env::Env;
 use headwater_node_api::Exit;
-use headwater_store::StoreError;
-use std::error::Error;
+use rustix::fs::Mode;
 use std::ffi::OsString;
 use std::io::Write;
 use std::process::ExitCode;
@@ -138,10 +138,12 @@ pub fn main() -> ExitCode {
         return compiled;
     }
 
-    let mut arguments = std::env::args_os().collect();
-    let completed = serve::arguments::complete(&Env::real(), Cli::command(), &mut arguments);
+    let mut arguments: Vec<OsString> = std::env::args_os().collect();
+    let definition = Cli::command();
+    let spelling = misspelling::check(&definition, &arguments);
+    let completed = serve::arguments::complete(&Env::real(), definition, &mut arguments);
     let logs_json = serve::log_format::select(&arguments, completed.as_ref().err());
-    let definition = match completed {
+    let definition = match spelling.and(completed) {
         Ok(definition) => definition,
         Err(e) => {
             variables::print(&variables::all());
@@ -159,9 +161,7 @@ pub fn main() -> ExitCode {
                 output::error(&format!("cannot use the variable {variable}"));
             }
             // An unusable store is not a usage error, however early it is found.
-            if let Some(error) =
-                e.source().and_then(Error::source).and_then(|it| it.downcast_ref::<StoreError>())
-            {
+            if let Some(error) = secrets::store_error(&e) {
                 report(&error.clone().into());
                 return Exit::Error.into();
             }
@@ -173,6 +173,13 @@ pub fn main() -> ExitCode {
             return usage_exit(&e);
         }
     };
+
+    if matches!(
+        cli.command,
+        Command::Serve(_) | Command::Restore(_) | Command::Backup(_) | Command::Verify(_)
+    ) {
+        make_new_files_private();
+    }
 
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     if matches!(cli.command, Command::Stream(stream::StreamCommand::Run(_))) {
@@ -195,9 +202,16 @@ pub fn main() -> ExitCode {
     exit
 }
 
+/// Keeps other users out of all that this process and its libraries create. The group keeps what the umask gives it,
+/// as Kubernetes' `fsGroup` needs.
+fn make_new_files_private() {
+    let inherited = rustix::process::umask(Mode::RWXO);
+    rustix::process::umask(inherited | Mode::RWXO);
+}
+
 fn parse(definition: clap::Command, arguments: Vec<OsString>) -> Result<Cli, clap::Error> {
     let definition = help::summarize_serve(help::grouped(definition), &arguments);
-    let matches = definition.try_get_matches_from(&arguments);
+    let matches = definition.try_get_matches_from(&arguments).map_err(secrets::hide_unexpected);
     let mut matches = matches.map_err(|error| help::suggest_synonym(error, &arguments))?;
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut Cli::command()))
 }

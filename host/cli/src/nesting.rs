@@ -1,16 +1,19 @@
 //! Finds stores and data directories that lie inside each other, so that losing or emptying one destroys the
-//! other.
+//! other, and stores that would be lost with a container.
 //!
 //! Stores are recognized by their cluster id, because one bucket can have many names and endpoints.
 
-use anyhow::{Result, bail};
+use anyhow::{Error, Result, anyhow, bail};
 use headwater_env::Env;
+use headwater_node_server::config::ConfigError;
 use headwater_store::{Store, layout};
 use object_store::path::Path as Key;
 use std::path::{Path, PathBuf};
 use url::Url;
 
 const REMEDY: &str = "choose a separate directory or prefix";
+/// The type of overlayfs, which holds the layers of a container.
+const OVERLAY: i128 = 0x794c_7630;
 
 /// Fails if a backup's destination is below the store of any cluster. Creates nothing.
 ///
@@ -57,16 +60,58 @@ pub async fn refuse_enclosed_source(source: &Store, source_url: &str, destinatio
     }
 }
 
-/// A warning if a store is a data directory or lies below it. Released versions run that way, so it is no error.
-pub fn data_directory_warning(store_url: &str, data: &Path) -> Option<String> {
-    let store = directory_of(&Url::parse(store_url).ok()?)?;
-    resolve(&store).starts_with(resolve(data)).then(|| {
+/// Fails if `flag` names a new store that would be lost with the data directory, or with the container of `--single`.
+pub fn check_new_store(flag: &str, url: &str, data: &Path, is_single: bool) -> Result<(), ConfigError> {
+    let Some(store) = real_directory(url).filter(|store| is_new(store)) else { return Ok(()) };
+    let cause = if store.starts_with(resolve(data)) {
         format!(
-            "the store is inside the data directory {}, so emptying that directory, as several repairs require, \
-             destroys all streams; move the store out of it",
+            "it is inside the data directory {}, which several repairs replace; set {flag} to a directory outside it",
             data.display()
         )
-    })
+    } else if is_single && is_on_overlay(&store) {
+        format!(
+            "it is on the container's own file system, which the next deployment discards; set {flag} to a bucket, a \
+             database, or a directory on a mounted volume"
+        )
+    } else {
+        return Ok(());
+    };
+    Err(ConfigError(format!("cannot create a store in {}: {cause}", store.display())))
+}
+
+/// A warning if a store is a data directory or lies below it. Earlier releases have created such stores.
+pub fn data_directory_warning(store_url: &str, data: &Path) -> Option<String> {
+    let store = real_directory(store_url).filter(|store| store.starts_with(resolve(data)))?;
+    Some(format!(
+        "the store {} is inside the data directory {}, so do not delete or empty that directory. Where a repair needs \
+         an empty one, keep the store and set --data to a new directory",
+        store.display(),
+        data.display()
+    ))
+}
+
+/// Adds a [`data_directory_warning`] to an error whose remedy is an empty data directory.
+pub fn spare_store(error: Error, warning: Option<String>) -> Error {
+    let message = format!("{error:#}");
+    match warning {
+        Some(warning) if message.contains("empty") => anyhow!("{message}. Caution: {warning}"),
+        _ => error,
+    }
+}
+
+/// Whether a directory is known to hold no cluster, WAL store or backup.
+fn is_new(store: &Path) -> bool {
+    let marks = [layout::cluster(), layout::archives(), layout::wal_store_owner(), layout::backup_journal()];
+    marks.iter().all(|key| matches!(store.join(key.as_ref()).try_exists(), Ok(false)))
+}
+
+fn is_on_overlay(path: &Path) -> bool {
+    let file_system = path.ancestors().find_map(|existing| rustix::fs::statfs(existing).ok());
+    file_system.is_some_and(|found| i128::from(found.f_type) == OVERLAY)
+}
+
+fn real_directory(url: &str) -> Option<PathBuf> {
+    Some(resolve(&directory_of(&Url::parse(url).ok()?)?))
 }
 
 /// The directory of a `file://` store.

@@ -1,8 +1,10 @@
 //! Keeps the credentials in arguments and variables out of help texts and diagnostics.
 
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use headwater_env::Env;
 use headwater_node_server::secret;
-use headwater_store::redact;
+use headwater_store::{StoreError, redact};
+use std::error::Error;
 use std::path::Path;
 use std::sync::LazyLock;
 
@@ -13,16 +15,12 @@ static GIVEN: LazyLock<Vec<String>> = LazyLock::new(|| {
 });
 
 /// The secrets that were given to this process in place of their files, including those of the stores' libraries.
-/// Also quoted connection strings, in which no parser finds the password.
 static MISPLACED: LazyLock<Vec<String>> = LazyLock::new(|| {
     let mut secrets = Vec::new();
     for (name, value) in std::env::vars_os() {
-        let text = value.to_string_lossy();
-        let is_misplaced = names_secret_file(&name.to_string_lossy())
-            && secret::is_misplaced(&Env::real(), Path::new(&value));
-        let has_password = crate::variables::unquote(&text).is_some_and(|inner| inner.contains("password"));
-        if is_misplaced || has_password {
-            secrets.push(text.into_owned());
+        if names_secret_file(&name.to_string_lossy()) && secret::is_misplaced(&Env::real(), Path::new(&value))
+        {
+            secrets.push(value.to_string_lossy().into_owned());
         }
     }
     secrets
@@ -46,6 +44,25 @@ pub fn hide(message: &str) -> String {
 /// Hides the credentials that `message` quotes from `value`.
 pub fn hide_value(message: &str, value: &str) -> String {
     hide_all(message, &sensitive_parts(value))
+}
+
+/// The error of a store that a flag has rejected. Unlike clap's, it does not quote the value.
+pub fn store_error(error: &clap::Error) -> Option<&StoreError> {
+    error.source()?.source()?.downcast_ref()
+}
+
+/// Hides the values in an unexpected argument. It may be a connection string without its flag or its quotes.
+pub fn hide_unexpected(mut error: clap::Error) -> clap::Error {
+    let context = match error.kind() {
+        ErrorKind::UnknownArgument => ContextKind::InvalidArg,
+        ErrorKind::InvalidSubcommand => ContextKind::InvalidSubcommand,
+        _ => return error,
+    };
+    let argument = error.get(context).map(ToString::to_string).unwrap_or_default();
+    if let Some((name, _)) = redact::url(&argument).split_once('=') {
+        error.insert(context, ContextValue::String(format!("{name}=***")));
+    }
+    error
 }
 
 fn hide_all(message: &str, values: &[String]) -> String {

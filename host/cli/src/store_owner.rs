@@ -1,7 +1,7 @@
 //! Finds directory stores that belong to another user than this process's.
 //!
-//! What that process creates there belongs to its own user. The nodes can usually read it, so they start and become
-//! ready, but cannot write below it.
+//! What that process creates there belongs to its own user. The nodes cannot write below it, and can read it only
+//! through its group.
 
 use crate::nesting::directory_of;
 use crate::output::format::{sanitize, shell_word};

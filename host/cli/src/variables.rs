@@ -19,12 +19,12 @@ const PROXY_NAMES: [&str; 4] = ["ALL_PROXY", "HTTP_PROXY", "HTTPS_PROXY", "NO_PR
 pub fn quoted() -> Vec<String> {
     let mut warnings = Vec::new();
     for (name, value) in relevant() {
-        let Some(inner) = unquote(&value) else { continue };
-        let effect = if inner.eq_ignore_ascii_case("false") { ", so it does not mean false" } else { "" };
-        warnings.push(format!(
-            "{name} is enclosed in quotes, which are part of its value{effect}. Docker keeps the quotes of an env \
-             file. Remove them, unless your cluster already relies on this value"
-        ));
+        if unquote(&value).is_some() {
+            warnings.push(format!(
+                "{name} is enclosed in quotes, which are part of its value. Docker keeps the quotes of an env \
+                 file. Remove them, unless your cluster already relies on this value"
+            ));
+        }
     }
     warnings
 }

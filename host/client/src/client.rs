@@ -93,6 +93,12 @@ impl Client {
         list::page(&self.session, &stream_path(prefix), &options).await
     }
 
+    /// The URL paths of the subscriptions that belong to `prefix`, which ends with a slash.
+    #[doc(hidden)]
+    pub async fn subscription_paths(&self, prefix: &str) -> Result<Vec<String>> {
+        list::subscriptions(&self.session, &stream_path(prefix)).await
+    }
+
     /// Returns the usage of `prefix` and of up to 1,000 segments below it. Pass [`UsagePage::next`] as `from` to
     /// continue.
     pub async fn usage(&self, prefix: &str, from: Option<&str>) -> Result<UsagePage> {

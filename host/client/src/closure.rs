@@ -3,7 +3,6 @@
 use crate::protocol::{CLOSE_REASON, CLOSED, COPY};
 use crate::request::Request;
 use crate::{Error, ErrorKind, Result, Stream};
-use http::Method;
 use std::fmt;
 use std::time::Duration;
 
@@ -68,13 +67,13 @@ impl Stream {
     ///
     /// The first close wins, so the result can have another reason.
     pub async fn close_with(&self, reason: Option<CloseReason>) -> Result<Closure> {
-        self.send_close(Request::new(Method::POST, &self.path), reason).await
+        self.send_close(self.post(&self.path), reason).await
     }
 
     /// Closes the copy of a stream, for which any reason is allowed.
     #[doc(hidden)]
     pub async fn close_copy(&self, reason: Option<CloseReason>) -> Result<Closure> {
-        let mut request = Request::new(Method::POST, &self.path);
+        let mut request = self.post(&self.path);
         request.header(COPY, "true")?;
         self.send_close(request, reason).await
     }
@@ -131,7 +130,7 @@ impl Stream {
 
     async fn send_renewal(&self, periodic: bool) -> Result<()> {
         let path = self.renewal_path();
-        let mut request = Request::new(Method::POST, &path);
+        let mut request = self.post(&path);
         request.idempotent = true;
         request.periodic = periodic;
         match self.session.send(&request).await {

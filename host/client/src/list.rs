@@ -1,9 +1,10 @@
-//! Lists streams through the client listener.
+//! Lists streams and subscriptions through the client listener.
 
 use crate::request::Request;
 use crate::session::Session;
 use crate::{CloseReason, Error, Result};
 use http::Method;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -85,7 +86,30 @@ impl ListOptions {
 pub async fn page(session: &Session, prefix: &str, options: &ListOptions) -> Result<Page> {
     let mut request = Request::new(Method::GET, "/__ds/streams");
     request.query = format!("?{}", options.query(prefix));
-    let response = session.send(&request).await?;
+    fetch(session, &request).await
+}
+
+#[derive(Deserialize)]
+struct SubscriptionPage {
+    subscriptions: Vec<String>,
+    next: Option<String>,
+}
+
+pub async fn subscriptions(session: &Session, root: &str) -> Result<Vec<String>> {
+    let path = format!("{root}__ds/subscriptions");
+    let mut request = Request::new(Method::GET, &path);
+    let mut paths = Vec::new();
+    loop {
+        let page: SubscriptionPage = fetch(session, &request).await?;
+        paths.extend(page.subscriptions);
+
+        let Some(next) = page.next else { return Ok(paths) };
+        request.query = format!("?after={next}");
+    }
+}
+
+async fn fetch<T: DeserializeOwned>(session: &Session, request: &Request<'_>) -> Result<T> {
+    let response = session.send(request).await?;
     serde_json::from_slice(&response.body)
         .map_err(|error| Error::response(format!("invalid listing from {}: {error}", response.url)))
 }

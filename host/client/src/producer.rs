@@ -2,9 +2,8 @@
 
 use crate::batch::{BATCH_BYTES, Batch, Record};
 use crate::protocol::{PRODUCER_EPOCH, PRODUCER_ID, PRODUCER_SEQ, is_json};
-use crate::request::Request;
 use crate::{Error, ErrorKind, Result, Stream};
-use http::{Method, StatusCode, header};
+use http::{StatusCode, header};
 use std::collections::VecDeque;
 use std::fmt;
 use tokio::sync::watch;
@@ -169,7 +168,7 @@ impl Sender {
     }
 
     async fn append(&self, batch: Batch, seq: u64) -> Result<String> {
-        let mut request = Request::new(Method::POST, &self.stream.path);
+        let mut request = self.stream.post(&self.stream.path);
         (request.idempotent, request.unattended, request.body) = (true, true, batch.into_body().into());
         request.header(header::CONTENT_TYPE, &self.content_type)?;
         request.header(PRODUCER_ID, &self.id)?;

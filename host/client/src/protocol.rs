@@ -32,6 +32,7 @@ pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 pub const RETAIN_AGE: HeaderName = HeaderName::from_static("headwater-retain-age");
 pub const RETAIN_BYTES: HeaderName = HeaderName::from_static("headwater-retain-bytes");
 pub const SEQ: HeaderName = HeaderName::from_static("stream-seq");
+pub const STREAM_TAG: HeaderName = HeaderName::from_static("headwater-stream-tag");
 pub const TTL: HeaderName = HeaderName::from_static("stream-ttl");
 pub const UP_TO_DATE: HeaderName = HeaderName::from_static("stream-up-to-date");
 

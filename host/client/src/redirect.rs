@@ -40,6 +40,7 @@ pub fn check_token_redirect(from: &str, to: &str, headers: &HeaderMap) -> Result
     )))
 }
 
+/// Whether a URL names this machine.
 pub fn is_loopback(url: &Url) -> bool {
     url.host().is_some_and(|host| match host {
         Host::Domain(name) => name == "localhost",

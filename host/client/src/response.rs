@@ -137,6 +137,7 @@ impl Response {
         }
 
         let problem: ErrorBody = serde_json::from_slice(&self.body).unwrap_or_default();
+        let is_name_reused = status == 412 && problem.code.as_deref() == Some("deleted");
         let kind = match status {
             401 => ErrorKind::Unauthorized,
             // A producer gets 507 and 422 if a proxy replaces its `User-Agent`.
@@ -149,6 +150,7 @@ impl Response {
             409 if problem.code.as_deref() == Some("not-finalized") => ErrorKind::Unsupported,
             409 => ErrorKind::Conflict,
             410 => ErrorKind::Gone,
+            412 if is_name_reused => ErrorKind::NotFound,
             424 if problem.code.as_deref() == Some("damaged") => ErrorKind::Damaged,
             429 => ErrorKind::TooManyRequests,
             500.. => ErrorKind::Unavailable,
@@ -172,7 +174,7 @@ impl Response {
             status: Some(status),
             earliest_offset,
             close_reason: self.close_reason(),
-            is_stream_missing: problem.code.as_deref() == Some("not-found"),
+            is_stream_missing: is_name_reused || problem.code.as_deref() == Some("not-found"),
             ..Error::new(kind, message)
         };
 

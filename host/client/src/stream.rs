@@ -2,17 +2,17 @@
 
 use crate::protocol::{
     CLOSE_AFTER, CLOSE_REASON, CLOSED, COPY, EARLIEST, EXPECTED_OFFSET, EXPIRES_AT, MAX_BODY, RETAIN_AGE,
-    RETAIN_BYTES, SEQ, TTL,
+    RETAIN_BYTES, SEQ, STREAM_TAG, TTL,
 };
 use crate::request::Request;
 use crate::response::Response;
 use crate::session::Session;
 use crate::{CloseReason, Error, ErrorKind, History, Producer, Reader, Result};
 use bytes::Bytes;
-use http::{Method, StatusCode, header};
+use http::{HeaderValue, Method, StatusCode, header};
 use parking_lot::Mutex;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// A handle to a stream, from [`Client::stream`](crate::Client::stream). Cheap to clone.
 ///
@@ -22,6 +22,8 @@ pub struct Stream {
     pub(crate) session: Arc<Session>,
     pub(crate) path: Arc<str>,
     content_type: Arc<Mutex<Option<String>>>,
+    /// Set if the handle is [pinned](Stream::pinned).
+    tag: Option<Arc<OnceLock<HeaderValue>>>,
 }
 
 /// When a stream is deleted automatically.
@@ -91,7 +93,7 @@ impl CreateOptions {
         CreateOptions { close_after: Some(seconds), ..self }
     }
 
-    /// The settings for a copy of `source`. It gets no close timer, not even by default.
+    /// The settings for a copy of `source`. It gets no close timer, and no defaults.
     #[doc(hidden)]
     pub fn copy_of(source: &Metadata) -> CreateOptions {
         CreateOptions {
@@ -137,7 +139,29 @@ impl AppendOptions {
 
 impl Stream {
     pub(crate) fn new(session: Arc<Session>, path: String) -> Stream {
-        Stream { session, path: path.into(), content_type: Arc::default() }
+        Stream { session, path: path.into(), content_type: Arc::default(), tag: None }
+    }
+
+    /// Binds the handle to the first stream that it creates or inspects. If another stream then takes the name,
+    /// appends, renewals and closes fail with [`NotFound`](ErrorKind::NotFound). Requires cluster version 22.
+    #[must_use]
+    pub fn pinned(self) -> Stream {
+        Stream { tag: Some(Arc::default()), ..self }
+    }
+
+    fn pin_to(&self, response: &Response) {
+        if let Some((tag, found)) = self.tag.as_ref().zip(response.headers.get(STREAM_TAG)) {
+            tag.get_or_init(|| found.clone());
+        }
+    }
+
+    /// A `POST` to `path`, which only the pinned stream accepts.
+    pub(crate) fn post<'a>(&self, path: &'a str) -> Request<'a> {
+        let mut request = Request::new(Method::POST, path);
+        if let Some(tag) = self.tag.as_ref().and_then(|tag| tag.get()) {
+            request.headers.insert(header::IF_MATCH, tag.clone());
+        }
+        request
     }
 
     /// Sets the content type for appends. Otherwise the first append looks it up.
@@ -195,6 +219,8 @@ impl Stream {
             );
             return Err(Error::new(ErrorKind::Unsupported, message));
         }
+
+        self.pin_to(&response);
         *self.content_type.lock() = Some(content_type.to_owned());
         let is_new = response.status == StatusCode::CREATED;
         Ok((is_new || !response.repeated).then_some(is_new))
@@ -203,6 +229,8 @@ impl Stream {
     /// Returns the stream's metadata.
     pub async fn head(&self) -> Result<Metadata> {
         let response = self.session.send(&Request::new(Method::HEAD, &self.path)).await?;
+        self.pin_to(&response);
+
         let number = |name| response.header(&name).and_then(|text| text.parse().ok());
         let ttl = number(TTL).map(Expiry::Ttl);
         let at = response.header(&EXPIRES_AT).map(|time| Expiry::At(time.to_owned()));
@@ -235,7 +263,7 @@ impl Stream {
     }
 
     pub(crate) async fn append_request(&self, data: Bytes, options: AppendOptions) -> Result<Request<'_>> {
-        let mut request = Request::new(Method::POST, &self.path);
+        let mut request = self.post(&self.path);
         request.body = data;
         check_size(&request.body)?;
         if !request.body.is_empty() {
@@ -267,7 +295,7 @@ impl Stream {
     /// be read. Later offsets stay valid, and repeating a trim has no effect.
     pub async fn trim(&self, before: &str) -> Result<String> {
         let path = format!("{}/__ds/trim", self.path);
-        let mut request = Request::new(Method::POST, &path);
+        let mut request = self.post(&path);
         request.parameter("before", before);
         request.idempotent = true;
         let response = self.session.send(&request).await?;

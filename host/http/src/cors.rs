@@ -1,4 +1,4 @@
-//! Restricts which web pages may read responses, and which may send requests to a development cluster.
+//! Restricts which web pages may read responses, and which may send requests to a node that is local only.
 
 use crate::error::Problem;
 use crate::settings::Settings;
@@ -8,8 +8,11 @@ use std::net::IpAddr;
 use std::sync::Once;
 use url::Url;
 
-const FOREIGN_ORIGIN: &str = "this development cluster accepts only pages from loopback origins; to allow another, start `headwater dev` with --cors-origin ORIGIN";
-const FOREIGN_HOST: &str = "this development cluster accepts only loopback host names, such as localhost; to allow another, start `headwater dev` with --cors-origin http://HOST";
+const FOREIGN_ORIGIN: &str = "without --auth, this node accepts only pages from loopback origins. Start it with \
+    --cors-origin ORIGIN to allow another, with --auth required for tokens, or with --auth none to serve anyone";
+const FOREIGN_HOST: &str = "without --auth, this node accepts only loopback host names, such as localhost. Start it \
+    with --cors-origin http://HOST to allow another, with --auth required for tokens, or with --auth none to serve \
+    anyone";
 
 /// Parses an origin into the form that browsers send, or `*`.
 pub fn parse_origin(text: &str) -> Result<String, String> {
@@ -91,7 +94,7 @@ pub fn restrict(settings: &Settings, request: &HeaderMap, response: &mut HeaderM
         Some(origin) => response.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone()),
         None => response.remove(header::ACCESS_CONTROL_ALLOW_ORIGIN),
     };
-    response.append(header::VARY, HeaderValue::from_static("origin"));
+    crate::response::add_vary(response, HeaderValue::from_static("origin"));
     response.insert(crate::response::CROSS_ORIGIN_RESOURCE_POLICY, HeaderValue::from_static("same-origin"));
 }
 

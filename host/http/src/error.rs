@@ -217,6 +217,12 @@ impl Problem {
             .with(names::NEXT_OFFSET, offset::header(lineage, tail))
     }
 
+    /// A request whose `If-Match` has the tag of another stream.
+    pub(crate) fn name_reused() -> Problem {
+        let detail = "the stream was deleted, and another has its name";
+        Problem::new(StatusCode::PRECONDITION_FAILED, "deleted", detail)
+    }
+
     /// A create with `If-Match`, which only an existing stream can meet.
     pub(crate) fn nothing_to_match() -> Problem {
         let detail = "If-Match needs an existing stream, and there is none; to create it, omit the header";

@@ -1,10 +1,12 @@
 //! Entity tags of reads and appends, and the conditions on them. Pure.
 
-use headwater_metadata::Position;
+use headwater_metadata::{Position, StreamId};
 use headwater_node_protocol::fields;
 use headwater_node_protocol::offset::{self, Lineage, Offset};
 use headwater_node_stream::{NOWHERE, Read};
 use http::{HeaderMap, HeaderValue, header};
+
+const STREAM_TAG_START: &str = "\"stream-";
 
 /// Covers the byte range and the tail state, because a cache keeps its old headers after a 304.
 pub fn of(read: &Read, lineage: &Lineage) -> HeaderValue {
@@ -13,7 +15,7 @@ pub fn of(read: &Read, lineage: &Lineage) -> HeaderValue {
         (false, true) => ":u",
         (false, false) => "",
     };
-    let text = format!("\"{}:{}:{}{tail}\"", lineage.tag(), read.start, read.next);
+    let text = format!("\"{}:{}:{}{tail}\"", lineage.tag(read.next), read.start, read.next);
     HeaderValue::try_from(text).expect("digits and colons are a header value")
 }
 
@@ -31,9 +33,21 @@ pub fn of_tail(lineage: &Lineage, tail: Position) -> HeaderValue {
         .expect("an offset is a header value")
 }
 
-/// Whether a request has an `If-Match` other than `*`.
+/// The tag that a stream has at any tail, and that no other stream of its name has.
+pub fn of_stream(lineage: &Lineage, id: StreamId) -> HeaderValue {
+    HeaderValue::try_from(format!("{STREAM_TAG_START}{:016x}\"", lineage.stream_key(id)))
+        .expect("hex digits are a header value")
+}
+
+/// The tag in `If-Match`, if it is one of [`of_stream`].
+pub fn required_stream(requested: &HeaderMap) -> Option<&HeaderValue> {
+    requested.get(header::IF_MATCH).filter(|tag| tag.as_bytes().starts_with(STREAM_TAG_START.as_bytes()))
+}
+
+/// Whether a request has an `If-Match` other than `*` or a stream's tag.
 pub fn requires_tail(requested: &HeaderMap) -> bool {
     requested.contains_key(header::IF_MATCH)
+        && required_stream(requested).is_none()
         && !fields::list(requested, header::IF_MATCH).any(|tag| tag == b"*")
 }
 
@@ -54,15 +68,14 @@ fn end_of(tag: &[u8], lineage: &Lineage) -> Option<Position> {
     let mut numbers = opaque.split(':').map_while(|field| field.parse::<u64>().ok());
     let issuer = numbers.next()?;
     let _start = numbers.next()?;
-    let end = numbers.next()?;
-    (issuer == lineage.tag()).then_some(Position(end))
+    let end = Position(numbers.next()?);
+    (issuer == lineage.tag(end)).then_some(end)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use futures_util::StreamExt;
-    use headwater_metadata::StreamId;
 
     #[test]
     fn etags_are_compared_weakly_and_in_lists() {

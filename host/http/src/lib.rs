@@ -33,7 +33,6 @@ mod quorum;
 mod quota;
 mod request;
 mod response;
-mod retention;
 mod route;
 mod settings;
 mod shared;

@@ -27,13 +27,17 @@ const EXPOSED_HEADERS: HeaderValue = HeaderValue::from_static(
      stream-sse-data-encoding, producer-epoch, producer-seq, producer-expected-seq, producer-received-seq, \
      location, retry-after, etag, content-type, content-encoding, vary, x-request-id, headwater-owner, \
      headwater-policy, headwater-earliest-offset, headwater-no-quorum, stream-offset, headwater-retain-age, \
-     headwater-retain-bytes, headwater-close-after, headwater-close-reason",
+     headwater-retain-bytes, headwater-close-after, headwater-close-reason, headwater-stream-tag",
 );
 /// The subset that a successful append can have. The full list would be over half of the response.
 pub const EXPOSED_APPEND_HEADERS: HeaderValue = HeaderValue::from_static(
     "stream-next-offset, stream-closed, producer-epoch, producer-seq, x-request-id, headwater-owner, \
      headwater-policy",
 );
+/// Common types in which a browser runs no script. They must match as a whole: a browser takes
+/// `text/plain; a=b, text/html` for HTML.
+const INERT_TYPES: [&str; 4] =
+    ["application/json", "text/event-stream", "application/octet-stream", "text/plain"];
 const ANY: HeaderValue = HeaderValue::from_static("*");
 const A_DAY: HeaderValue = HeaderValue::from_static("86400");
 /// Forbids caching.
@@ -114,7 +118,37 @@ pub fn make_private(headers: &mut HeaderMap) {
     let private = format!("private, {}", current.strip_prefix("public, ").unwrap_or(current));
     headers.insert(header::CACHE_CONTROL, private.try_into().expect("built from a header value"));
     // A browser must not serve it to the next user.
-    headers.append(header::VARY, HeaderValue::from_static("authorization"));
+    add_vary(headers, HeaderValue::from_static("authorization"));
+}
+
+/// Adds a name to `Vary`, and leaves one line of it, because nginx's cache may heed only the last.
+pub fn add_vary(headers: &mut HeaderMap, name: HeaderValue) {
+    let mut names = Vec::new();
+    for line in headers.get_all(header::VARY) {
+        names.extend_from_slice(line.as_bytes());
+        names.extend_from_slice(b", ");
+    }
+
+    if names.is_empty() {
+        headers.insert(header::VARY, name);
+    } else {
+        names.extend_from_slice(name.as_bytes());
+        headers.insert(header::VARY, names.try_into().expect("built from header values"));
+    }
+}
+
+/// Keeps a browser from running a stream's data as a page of this origin.
+///
+/// A 304 has no type, and so always adds the header to the cached response.
+pub fn sandbox(response: &mut Response<Body>) {
+    if !matches!(response.status(), StatusCode::OK | StatusCode::NOT_MODIFIED) {
+        return;
+    }
+
+    let headers = response.headers_mut();
+    if !headers.get(header::CONTENT_TYPE).is_some_and(|kind| INERT_TYPES.iter().any(|inert| kind == inert)) {
+        headers.insert(header::CONTENT_SECURITY_POLICY, const { HeaderValue::from_static("sandbox") });
+    }
 }
 
 /// Adds CORS and browser security headers.

@@ -13,7 +13,7 @@ use crate::process::ProcessRoutes;
 use crate::process::probe::ProbeCheck;
 use crate::settings::Settings;
 use arc_swap::ArcSwapOption;
-use headwater_env::{Env, LogLimit, count};
+use headwater_env::{Env, count};
 use headwater_metadata::NodeId;
 use headwater_node_auth::{Authenticator, RefusalLog};
 use headwater_node_peer::{Peers, Watermarks};
@@ -47,7 +47,6 @@ pub struct Shared {
     /// `None` with `--auth none`.
     pub auth: Option<Arc<Authenticator>>,
     pub refusals: RefusalLog,
-    pub retention_warnings: LogLimit,
     /// The streams of the current session, if there is one.
     pub streams: ArcSwapOption<Streams>,
     pub capacity: Capacity,

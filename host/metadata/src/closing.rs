@@ -66,7 +66,7 @@ pub enum CloseAfter {
     /// That of the prefix, if it has one.
     #[default]
     Default,
-    /// None, whatever the default.
+    /// None, whatever the default. Only the copy of another stream asks for this.
     Never,
     /// This limit.
     Seconds(u64),

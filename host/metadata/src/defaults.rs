@@ -1,9 +1,11 @@
 //! The settings that new streams get by prefix.
 
+use crate::closing::{CloseAfter, CloseOptions};
 use crate::digest::{EntryHash, Sums, hash};
 use crate::extension::{extension, is_default};
 use crate::model::{Expiry, Retention, Stream, StreamId};
 use crate::state::State;
+use crate::version::V22;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of prefixes with defaults.
@@ -71,6 +73,12 @@ impl State {
         let parents = name.rmatch_indices('/').flat_map(|(at, _)| [&name[..=at], &name[..at]]);
         let mut prefixes = std::iter::once(&*name).chain(parents);
         prefixes.find_map(|prefix| self.defaults.map().get(prefix).copied()).unwrap_or_default()
+    }
+
+    /// The defaults of a new stream. From cluster version 22, a copy gets none, so that it keeps what its source keeps.
+    pub fn defaults_for_create(&self, name: &str, closing: CloseOptions) -> Defaults {
+        let is_copy = closing.after == CloseAfter::Never;
+        if is_copy && self.version >= V22 { Defaults::default() } else { self.defaults_for(name) }
     }
 
     /// Whether a repeated create with this expiry matches the stream, however the defaults have changed since.

@@ -219,6 +219,9 @@ pub(crate) fn hash_scalars(state: &State) -> Sums {
     if let Some(salt) = state.salt {
         fencing.add(hash("salt", &salt));
     }
+    if let Some(id) = state.first_lineage_since_restore {
+        fencing.add(hash("first lineage since restore", &id));
+    }
     if !is_default(&state.archive_floor) {
         fencing.add(hash("archive floor", &state.archive_floor));
     }

@@ -77,7 +77,7 @@ mod wal_store;
 
 #[doc(hidden)]
 pub use apply::MAX_COMPONENTS;
-pub use apply::{MAX_COMPONENT, MAX_CONTENT_TYPE, MAX_FOLLOWED, MAX_NAME, MAX_PATHS, MAX_POLICIES};
+pub use apply::{MAX_COMPONENT, MAX_CONTENT_TYPE, MAX_FOLLOWED, MAX_NAME, MAX_PATHS, MAX_POLICIES, WalEnds};
 #[doc(hidden)]
 pub use archive::ArchiveFloor;
 #[doc(hidden)]

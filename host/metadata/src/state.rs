@@ -48,6 +48,8 @@ pub struct State {
     /// The value of `next_stream` when the cluster left version 14.
     pub(crate) first_v15_stream: Option<StreamId>,
     pub(crate) salt: Option<OffsetSalt>,
+    /// Offset lineages with a lower id began before the last restore. From cluster version 22.
+    pub(crate) first_lineage_since_restore: Option<StreamId>,
     pub(crate) active: Active,
     pub(crate) deployment: Deployment,
     /// The node that may open each stream under the current constraints.
@@ -188,6 +190,7 @@ impl State {
             next_stream: StreamId(1),
             first_v15_stream: None,
             salt: None,
+            first_lineage_since_restore: None,
             active: Active::default(),
             deployment: Deployment::default(),
             approvals: Table::new(),

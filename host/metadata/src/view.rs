@@ -91,6 +91,11 @@ impl State {
         self.streams.scan()
     }
 
+    /// The stream with the lowest id from `first` on, including a deleted one that is kept for its forks.
+    pub fn next_stream_from(&self, first: StreamId) -> Option<StreamId> {
+        self.streams.scan_from(first).next().map(|stream| stream.id)
+    }
+
     /// Whether a stream, including a deleted one, was ever open at this epoch. A WAL record for one that was
     /// not proves that this state lacks acknowledged entries.
     pub fn ever_opened(&self, id: StreamId, epoch: StreamEpoch) -> bool {

@@ -191,6 +191,11 @@ impl PeerClient {
         self.call(node, Rpc::Report, async { None }).await
     }
 
+    /// See [`PeerService::requires_tokens`].
+    pub async fn requires_tokens(&self) -> PerNode<bool> {
+        self.broadcast(Rpc::RequiresTokens, || Some(self.local.requires_tokens())).await
+    }
+
     /// See [`PeerService::excerpt`].
     pub async fn excerpt(&self, node: NodeId, request: ExcerptRequest) -> Result<Excerpt, RpcError> {
         let local = async { self.local.excerpt(request).await };

@@ -41,6 +41,7 @@ const ENDING: &str = "/ending/";
 const OUTAGE: &str = "/outage";
 const REQUEST_CLASSES: &str = "/request-classes";
 const SHADOW_CLASSES: &str = "/shadow-classes";
+const REQUIRES_TOKENS: &str = "/requires-tokens";
 
 /// A node RPC. See [`PeerService`](crate::PeerService) for the responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,6 +106,8 @@ pub(crate) enum Rpc {
     RequestClasses,
     /// Gets the classes of the requests on which the shadow policy differs. Earlier releases reject it.
     ShadowClasses,
+    /// Asks whether clients need credentials. Earlier releases reject it.
+    RequiresTokens,
 }
 
 impl Rpc {
@@ -150,6 +153,7 @@ impl Rpc {
             OUTAGE => Some(Rpc::Outage),
             REQUEST_CLASSES => Some(Rpc::RequestClasses),
             SHADOW_CLASSES => Some(Rpc::ShadowClasses),
+            REQUIRES_TOKENS => Some(Rpc::RequiresTokens),
             _ => None,
         }
     }
@@ -185,6 +189,7 @@ impl Rpc {
             Rpc::Outage => OUTAGE.to_owned(),
             Rpc::RequestClasses => REQUEST_CLASSES.to_owned(),
             Rpc::ShadowClasses => SHADOW_CLASSES.to_owned(),
+            Rpc::RequiresTokens => REQUIRES_TOKENS.to_owned(),
             Rpc::Ending(stream) => format!("{ENDING}{}", stream.0),
         }
     }
@@ -267,6 +272,7 @@ mod tests {
             (Rpc::Outage, "/outage"),
             (Rpc::RequestClasses, "/request-classes"),
             (Rpc::ShadowClasses, "/shadow-classes"),
+            (Rpc::RequiresTokens, "/requires-tokens"),
         ] {
             assert_eq!((rpc.path().as_str(), Rpc::parse(path)), (path, Some(rpc)));
         }

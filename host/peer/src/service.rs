@@ -56,6 +56,8 @@ pub trait PeerService: Send + Sync + 'static {
     fn catch_up(&self) -> BoxFuture<'_, Option<()>>;
     /// The node's problems and request counters. `None` while it is starting.
     fn report(&self) -> BoxFuture<'_, Option<NodeReport>>;
+    /// Whether the node runs with `--auth required`.
+    fn requires_tokens(&self) -> bool;
     /// The newest bytes of a stream. `None` without a session.
     fn excerpt(&self, request: ExcerptRequest) -> BoxFuture<'_, Option<Excerpt>>;
     /// Consecutive messages of a stream. `None` without a session.
@@ -134,6 +136,7 @@ async fn serve(
         Rpc::ReleaseIdle => response(service.release_idle()),
         Rpc::Outage => response(service.record_outage()),
         Rpc::Report => response(service.report().await),
+        Rpc::RequiresTokens => response(Some(service.requires_tokens())),
         Rpc::Excerpt => match decode(request).await {
             Some(excerpt) => response(service.excerpt(excerpt).await),
             None => unsupported(),

@@ -1,6 +1,6 @@
 //! Parses the request headers that say how a stream ends.
 
-use crate::headers::{self, BadHeader, names, plain_decimal, single};
+use crate::headers::{self, BadHeader, is_copy, names, plain_decimal, single};
 use headwater_metadata::{CloseAfter, CloseOptions, CloseReason, MAX_CLOSE_AFTER};
 use http::HeaderMap;
 
@@ -53,10 +53,6 @@ fn reason(headers: &HeaderMap) -> Result<Option<CloseReason>, BadClosing> {
         return Err(BadClosing::ReasonWithoutClose);
     }
     Ok(Some(reason))
-}
-
-fn is_copy(headers: &HeaderMap) -> bool {
-    headers.get(names::COPY).is_some_and(|value| value == "true")
 }
 
 #[cfg(test)]

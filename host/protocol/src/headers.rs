@@ -35,8 +35,10 @@ pub mod names {
     pub const CLOSE_REASON: HeaderName = HeaderName::from_static("headwater-close-reason");
     /// The seconds without an append after which the stream is closed.
     pub const CLOSE_AFTER: HeaderName = HeaderName::from_static("headwater-close-after");
-    /// The request copies another stream, so it gets no default close timer and may give any close reason.
+    /// The request copies another stream, so it gets no defaults and may give any close reason.
     pub const COPY: HeaderName = HeaderName::from_static("headwater-copy");
+    /// An entity tag that tells a stream from others that had or will have its name.
+    pub const STREAM_TAG: HeaderName = HeaderName::from_static("headwater-stream-tag");
     /// Cursor of a live read.
     pub const CURSOR: HeaderName = HeaderName::from_static("stream-cursor");
     /// Sliding time to live, in seconds.
@@ -120,8 +122,10 @@ pub enum BadHeader {
     /// Both kinds of expiry.
     #[error("give Stream-TTL or Stream-Expires-At, not both")]
     BothExpiries,
-    /// A retention limit that is not a plain decimal number.
-    #[error("`{0}` must be a number without sign, leading zeros, fraction or exponent")]
+    /// A retention limit that is not a plain, positive decimal number.
+    #[error(
+        "`{0}` must be a number from 1, without sign, leading zeros, fraction or exponent; for no limit, omit it"
+    )]
     Retention(HeaderName),
     /// Not `type/subtype`.
     #[error("the Content-Type is not a media type")]
@@ -242,6 +246,11 @@ pub fn closes(headers: &HeaderMap) -> bool {
     headers.get(names::CLOSED).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"))
 }
 
+/// Whether the request writes the copy of another stream.
+pub(crate) fn is_copy(headers: &HeaderMap) -> bool {
+    headers.get(names::COPY).is_some_and(|value| value == "true")
+}
+
 /// The requested expiry.
 pub fn expiry(headers: &HeaderMap) -> Result<Expiry, BadHeader> {
     let ttl = single(headers, &names::TTL)?;
@@ -256,8 +265,10 @@ pub fn expiry(headers: &HeaderMap) -> Result<Expiry, BadHeader> {
 
 /// The requested retention.
 pub fn retention(headers: &HeaderMap) -> Result<Retention, BadHeader> {
+    // Other systems take 0 for no limit, but it keeps nothing. A copy's source may have it from an earlier release.
+    let is_allowed = |limit: &u64| *limit > 0 || is_copy(headers);
     let limit = |name: HeaderName| match single(headers, &name)? {
-        Some(text) => plain_decimal(text).map(Some).ok_or(BadHeader::Retention(name)),
+        Some(text) => plain_decimal(text).filter(is_allowed).map(Some).ok_or(BadHeader::Retention(name)),
         None => Ok(None),
     };
     Ok(Retention { age: limit(names::RETAIN_AGE)?, bytes: limit(names::RETAIN_BYTES)? })
@@ -406,7 +417,11 @@ mod tests {
             retention(&map(&[("headwater-retain-age", age), ("headwater-retain-bytes", bytes)]))
         };
         assert_eq!(retention(&map(&[])), Ok(Retention::default()));
-        assert_eq!(requested("60", "0"), Ok(Retention { age: Some(60), bytes: Some(0) }));
+        assert_eq!(requested("60", "1"), Ok(Retention { age: Some(60), bytes: Some(1) }));
+        assert_eq!(requested("60", "0"), Err(BadHeader::Retention(names::RETAIN_BYTES)));
+        assert_eq!(requested("0", "1"), Err(BadHeader::Retention(names::RETAIN_AGE)));
+        let copy = map(&[("headwater-retain-bytes", "0"), ("headwater-copy", "true")]);
+        assert_eq!(retention(&copy), Ok(Retention { age: None, bytes: Some(0) }));
         assert_eq!(requested("1m", "0"), Err(BadHeader::Retention(names::RETAIN_AGE)));
         assert_eq!(requested("60", "-1"), Err(BadHeader::Retention(names::RETAIN_BYTES)));
     }

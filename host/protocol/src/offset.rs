@@ -139,7 +139,7 @@ impl From<Token> for HeaderValue {
 }
 
 /// The offset lineage of a stream. A fork shares the offsets of inherited data with its source. After data
-/// loss, a stream likewise keeps its earlier offsets up to the gap.
+/// loss or a restore, a stream likewise keeps its earlier offsets up to that point.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lineage {
     stream: StreamId,
@@ -176,15 +176,20 @@ impl Lineage {
         }
     }
 
-    /// Identifies the lineage. Changes after each data loss.
+    /// Identifies the lineage. Changes after each data loss or restore.
     pub fn id(&self) -> StreamId {
         self.stream
     }
 
-    /// Like [`Lineage::id`], but also differs between clusters.
+    /// Identifies the stream's data up to `end`, also among clusters. A later loss or restore does not change it.
     #[doc(hidden)]
-    pub fn tag(&self) -> u64 {
-        self.salt.key(self.stream)
+    pub fn tag(&self, end: Position) -> u64 {
+        self.salt.key(self.issuer_among(&self.sources[..self.losses], end))
+    }
+
+    /// Identifies the stream with this id, also among clusters.
+    pub fn stream_key(&self, id: StreamId) -> u64 {
+        self.salt.key(id)
     }
 
     /// Whether the offset of `position` comes from a fork's source, and so is valid in its other forks too.
@@ -203,7 +208,11 @@ impl Lineage {
 
     /// The stream that issued the offset of this position.
     fn issuer(&self, position: Position) -> StreamId {
-        let inherited = self.sources.iter().take_while(|(until, _)| position <= *until);
+        self.issuer_among(&self.sources, position)
+    }
+
+    fn issuer_among(&self, sources: &[(Position, StreamId)], position: Position) -> StreamId {
+        let inherited = sources.iter().take_while(|(until, _)| position <= *until);
         inherited.last().map_or(self.stream, |(_, source)| *source)
     }
 }

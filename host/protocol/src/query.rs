@@ -5,6 +5,24 @@ use crate::offset::{self, BadOffset, Offset};
 use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
 
+/// The parameters with which reads and trims select a part of a stream, and their usual synonyms.
+const RANGE_PARAMETERS: [&str; 14] = [
+    "after",
+    "before",
+    "from",
+    "keep",
+    "limit",
+    "maxbytes",
+    "maxlen",
+    "offset",
+    "olderthan",
+    "since",
+    "tail",
+    "to",
+    "trim",
+    "until",
+];
+
 /// The live mode of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Live {
@@ -75,6 +93,16 @@ pub fn max_bytes(query: Option<&str>) -> Result<Option<u64>, &'static str> {
     const INVALID: &str = "the query parameter `max-bytes` must be a single positive integer";
     let [text] = values(query, ["max-bytes"]).map_err(|_| INVALID)?;
     text.map(|text| text.parse().ok().filter(|bytes| *bytes > 0u64).ok_or(INVALID)).transpose()
+}
+
+/// Whether a query seems to select a part of a stream, by the name of a parameter or by an offset as its value.
+#[doc(hidden)]
+pub fn selects_range(query: Option<&str>) -> bool {
+    query.unwrap_or_default().split('&').any(|pair| {
+        let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
+        let key = percent_decode_str(key).decode_utf8_lossy().to_ascii_lowercase().replace(['-', '_'], "");
+        RANGE_PARAMETERS.contains(&key.as_str()) || matches!(offset::parse(value), Ok(Offset::Token(_)))
+    })
 }
 
 /// The decoded values of the parameters with these names, each of which may appear once.

@@ -49,7 +49,7 @@ pub enum DirError {
     /// A file is damaged, missing, or from another directory.
     #[error(
         "{path}: {why}. This member has lost Raft state and must not vote. If a majority of voters is \
-         running without it, empty the data directory and restart: the node rejoins as a new member under \
+         running without it, restart with an empty --data directory: the node rejoins as a new member under \
          its node id. Otherwise, and always with one or two voters, keep the directory: a cluster needs a \
          majority of its voters' directories. Without one, `headwater restore` rebuilds a finalized cluster \
          from the store",

@@ -115,8 +115,8 @@ impl Restore {
         Ok(responding.map(|(peer, _)| peer).collect())
     }
 
-    /// Declares that the cluster went on after this store was copied. As with a backup, the offsets that it issued
-    /// later will be rejected instead of being issued again.
+    /// Declares that the cluster went on after this store was copied. The restore then leaves its WAL stores alone, and
+    /// accepts WALs and an archive that end at different times.
     pub fn treat_as_older_copy(&mut self) {
         self.wals.treat_as_older_copy(&self.state);
     }
@@ -193,6 +193,8 @@ impl Restore {
         let mut state = self.state.into_restored(self.options.node);
         if self.previous.is_some() && (self.wals.is_older_copy() || !loss.causes.is_empty()) {
             loss.streams.extend(self.wals.branch(&self.store, &mut state, progress).await?);
+        } else if self.previous.is_some() {
+            state.renew_offsets(self.env.entropy.u64() as u32, &self.wals.ends)?;
         }
         let _lock = write_generation(&self.store, next, state, dir, progress).await?;
         match self.store.claim_generation(next).await {

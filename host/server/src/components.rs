@@ -147,19 +147,12 @@ impl Components {
     pub fn warn_of_ignored_flags(&self) {
         let view = self.metadata.view();
         let Some(node) = view.node(self.node) else { return };
-        let labels = self.settings.labels();
         // The defaults do not count as explicit flags.
         if node.slots != self.settings.node.slots && self.settings.node.slots != 1 {
             tracing::warn!(
                 flag = self.settings.node.slots,
                 cluster = node.slots,
                 "ignoring --slots: it applies only at first registration; use `headwater slots`"
-            );
-        }
-        if *node.labels != labels && !labels.is_empty() {
-            tracing::warn!(
-                flags = ?labels, cluster = ?node.labels,
-                "ignoring --label: it applies only at first registration; use `headwater label`"
             );
         }
     }

@@ -1,5 +1,6 @@
 //! Loads a node's secrets, tokens and certificates, and rejects those that others could guess.
 
+mod generated;
 mod grants;
 mod placeholder;
 
@@ -18,6 +19,8 @@ const MIN_LENGTH: usize = 32;
 const SHORT: &str = "is shorter than 32 characters";
 const PLACEHOLDER: &str = "is an unexpanded placeholder";
 const REMEDY: &str = "run `openssl rand -hex 32` in a shell, and use the 64 characters that it prints";
+const ROTATION: &str =
+    "If a cluster already uses this secret, rotate it (docs/tls.md#rotate-the-cluster-secret)";
 
 /// A node's secrets, tokens and certificates.
 pub struct Credentials {
@@ -31,30 +34,26 @@ pub struct Credentials {
     app_tokens: Vec<String>,
     /// Set by [`load_auth`] if `--jwks` is a file.
     pub key_file: Option<KeyFile>,
-    /// Whether `admin_token` is a random text that nobody knows.
-    is_admin_locked: bool,
-    /// The name and the flaw of each secret that is accepted only so that no upgrade is blocked.
-    pub weak: Vec<(&'static str, &'static str)>,
+    /// Whether `admin_token` is the node's own, instead of a setting.
+    is_admin_generated: bool,
+    /// What is wrong with the secondary cluster secret, which is accepted so that a rotation can end.
+    pub secondary_flaw: Option<&'static str>,
 }
 
 impl Credentials {
     pub fn load(settings: &Settings, env: &Env) -> Result<Credentials, NodeError> {
         let mut values = Vec::new();
-        let mut weak = Vec::new();
         for secret in Secret::ALL {
-            let Some(value) = Value::read(settings, env, secret).map_err(NodeError::Secret)? else {
-                continue;
-            };
-            if let Some(flaw) = value.check(settings)? {
-                weak.push((secret.name(), flaw));
-            }
-            value.check_distinct(&values)?;
-            values.push(value);
+            values.extend(Value::read(settings, env, secret).map_err(NodeError::Secret)?);
         }
+        check_all(&values, settings)?;
+
         let tls = Tls::load(env, settings)?;
         tls.warn_of_plaintext(settings);
         let app_tokens = values.iter().filter(|value| value.secret.is_app_token());
-        Ok(Credentials {
+        let secondary = values.iter().find(|value| value.secret == Secret::SecondaryCluster);
+        let exposed_secondary = secondary.filter(|value| settings.is_exposed(value.secret));
+        let mut credentials = Credentials {
             secret: text_of(&values, Secret::Cluster).unwrap_or_default().into_bytes(),
             secondary_secret: text_of(&values, Secret::SecondaryCluster).map(String::into_bytes),
             tls,
@@ -62,20 +61,38 @@ impl Credentials {
             admin_read_token: text_of(&values, Secret::AdminReadToken),
             app_tokens: app_tokens.map(|value| value.without_bom().to_owned()).collect(),
             key_file: None,
-            is_admin_locked: false,
+            is_admin_generated: false,
             is_admin_public: settings.admin.public_admin,
-            weak,
-        })
+            secondary_flaw: exposed_secondary.and_then(Value::flaw),
+        };
+
+        if credentials.admin_token.is_none() && settings.access.needs_admin_token() {
+            credentials.generate_admin_token(env, &settings.node.data);
+        }
+        Ok(credentials)
     }
 }
 
-/// Returns `None` with `--auth none`.
+/// Checks the secrets that are in variables or in readable files.
+pub fn check_readable(settings: &Settings, env: &Env) -> Result<(), ConfigError> {
+    let read = |secret| Value::read(settings, env, secret).ok().flatten();
+    check_all(&Vec::from_iter(Secret::ALL.into_iter().filter_map(read)), settings)
+}
+
+fn check_all(values: &[Value], settings: &Settings) -> Result<(), ConfigError> {
+    for (index, value) in values.iter().enumerate() {
+        value.check(settings)?;
+        value.check_distinct(&values[..index])?;
+    }
+    Ok(())
+}
+
+/// Returns `None` without `--auth required`.
 pub async fn load_auth(
     settings: &Settings,
     credentials: &mut Credentials,
     env: &Env,
 ) -> Result<Option<Loaded>, ConfigError> {
-    settings.access.warn_if_open(settings.client.listen);
     let Some(mut options) = settings.access.options(settings.mode().restores_itself()) else {
         return Ok(None);
     };
@@ -119,32 +136,38 @@ impl Value {
         self.text.trim_start_matches('\u{feff}')
     }
 
-    /// Fails if the secret is unusable. Returns a flaw that is tolerated, because earlier releases did.
-    fn check(&self, settings: &Settings) -> Result<Option<&'static str>, ConfigError> {
+    /// Why others could guess the secret.
+    fn flaw(&self) -> Option<&'static str> {
         let text = self.without_bom();
-        let is_on_client_port = match self.secret {
-            Secret::AdminToken | Secret::AdminReadToken => settings.admin.public_admin,
-            secret => secret.is_app_token(),
-        };
-        let is_strict = settings.mode().is_container() || is_on_client_port;
-        let is_token = !matches!(self.secret, Secret::Cluster | Secret::SecondaryCluster);
         if is_placeholder(text) {
-            return if is_strict || is_token {
-                Err(self.refusal(PLACEHOLDER))
-            } else {
-                Ok(Some(PLACEHOLDER))
+            return Some(PLACEHOLDER);
+        }
+        (text.chars().count() < MIN_LENGTH).then_some(SHORT)
+    }
+
+    /// Fails if the secret is unusable.
+    fn check(&self, settings: &Settings) -> Result<(), ConfigError> {
+        if let Some(flaw) = self.flaw() {
+            let is_exposed = settings.is_exposed(self.secret);
+            let is_container = settings.mode().is_container();
+            return match self.secret {
+                Secret::Cluster if is_exposed && !is_container => {
+                    Err(ConfigError(format!("{}. {ROTATION}", self.refusal(flaw))))
+                }
+                // The old secret of a rotation must still decrypt the stored signing keys.
+                Secret::Cluster | Secret::SecondaryCluster if !is_container => Ok(()),
+                _ if is_exposed || flaw == PLACEHOLDER => Err(self.refusal(flaw)),
+                _ => Ok(()),
             };
         }
-        if text.chars().count() < MIN_LENGTH {
-            return if is_strict { Err(self.refusal(SHORT)) } else { Ok(Some(SHORT)) };
-        }
-        if self.secret.is_app_token() && !is_one_word(text) {
+
+        if self.secret.is_app_token() && !is_one_word(self.without_bom()) {
             return Err(self.refusal(
                 "must be one word of printable ASCII, without a comma or quotes around it (a second value \
                  belongs in HEADWATER_SECONDARY_APP_TOKEN)",
             ));
         }
-        Ok(None)
+        Ok(())
     }
 
     /// Fails if a credential with few rights equals one with more. Those come first in [`Secret::ALL`].
@@ -179,18 +202,64 @@ mod tests {
     use crate::compat::{ServeConfig, settings};
     use headwater_metadata::NodeId;
 
-    #[tokio::test]
-    async fn flaws_that_must_not_block_an_upgrade_are_listed() {
-        let env = headwater_env::sim::World::new(1).env("n");
+    /// A node with strong secrets, whose listeners are on loopback.
+    fn strong_settings() -> Settings {
         let mut settings = settings(ServeConfig::local(NodeId(1), "/data", "memory://"), &[]).unwrap();
-        assert_eq!(Credentials::load(&settings, &env).unwrap().weak, []);
-        settings.secrets.cluster = Some("$(openssl rand -hex 32)".to_owned());
-        settings.secrets.secondary_cluster = Some("s".repeat(32));
-        settings.secrets.admin_token = Some("a".repeat(31));
-        assert_eq!(
-            Credentials::load(&settings, &env).unwrap().weak,
-            [("the cluster secret", PLACEHOLDER), ("the admin token", SHORT)]
-        );
+        settings.secrets.cluster = Some("c".repeat(32));
+        settings.secrets.admin_token = Some("a".repeat(32));
+        settings.cluster.advertise_peer = Some("http://n:1".to_owned());
+        settings
+    }
+
+    #[tokio::test]
+    async fn a_weak_secret_is_refused_if_its_listener_is_beyond_loopback() {
+        let env = headwater_env::sim::World::new(1).env("n");
+        let is_refused = |secret: Secret, text: &str, admin: &str, peer: &str| {
+            let mut settings = strong_settings();
+            settings.admin.admin = admin.parse().unwrap();
+            settings.cluster.peer = peer.parse().unwrap();
+            let variable = match secret {
+                Secret::Cluster => &mut settings.secrets.cluster,
+                Secret::AdminToken => &mut settings.secrets.admin_token,
+                _ => &mut settings.secrets.admin_read_token,
+            };
+            *variable = Some(text.to_owned());
+
+            let is_refused = Credentials::load(&settings, &env).is_err();
+            assert_eq!(settings.check_secret_values(&env).is_err(), is_refused);
+            is_refused
+        };
+
+        let local = "127.0.0.1:1";
+        for exposed in ["0.0.0.0:1", "[::]:1", "10.0.0.1:1"] {
+            for text in ["admin", "changeme", &"x".repeat(31), &format!("\u{feff}{}", "x".repeat(31))] {
+                for token in [Secret::AdminToken, Secret::AdminReadToken] {
+                    assert!(is_refused(token, text, exposed, local), "{token:?} {text}");
+                    assert!(!is_refused(token, text, local, exposed), "{token:?} {text}");
+                }
+                assert!(is_refused(Secret::Cluster, text, local, exposed), "{text}");
+                assert!(!is_refused(Secret::Cluster, text, exposed, local), "{text}");
+            }
+            assert!(is_refused(Secret::Cluster, "$(openssl rand -hex 32 | tr -d ' ')", local, exposed));
+            assert!(!is_refused(Secret::Cluster, &"x".repeat(32), exposed, exposed));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_weak_secondary_secret_lets_a_rotation_end() {
+        let env = headwater_env::sim::World::new(1).env("n");
+        let mut settings = strong_settings();
+        settings.cluster.peer = "0.0.0.0:1".parse().unwrap();
+        for (text, flaw) in [
+            ("changeme", Some(SHORT)),
+            ("$(openssl rand -hex 32)", Some(PLACEHOLDER)),
+            (&"s".repeat(32), None),
+        ] {
+            settings.secrets.secondary_cluster = Some(text.to_owned());
+            let credentials = Credentials::load(&settings, &env).unwrap();
+            assert_eq!(credentials.secondary_secret.as_deref(), Some(text.as_bytes()));
+            assert_eq!(credentials.secondary_flaw, flaw);
+        }
     }
 
     #[tokio::test]

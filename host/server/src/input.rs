@@ -71,7 +71,7 @@ pub fn switch(text: &str) -> Result<bool, &'static str> {
     }
 }
 
-/// Turns a directory path or libpq's keywords into a URL. Rejects credentials, and hides the ignored query of a bucket.
+/// Turns a directory path or libpq's keywords into a URL. Rejects credentials, and what a bucket would ignore.
 pub fn store_url(text: &str) -> Result<String> {
     if let Some(url) = headwater_store::internal::postgres_url_of_keywords(text) {
         return store_url(&url);
@@ -84,6 +84,13 @@ pub fn store_url(text: &str) -> Result<String> {
         }
         // Taking `bucket/prefix` for a directory would bootstrap a separate cluster on each machine.
         ensure!(text.contains(':'), "`{text}` is ambiguous: expected ./path, /path or s3://bucket/prefix");
+
+        let is_s3 = |url: &Url| url.scheme() == "s3";
+        let has_ignored_part = |url: Url| url.port().is_some() || url.query().is_some();
+        ensure!(
+            !Url::parse(text).ok().filter(is_s3).is_some_and(has_ignored_part),
+            "an s3:// URL has no port or query: write s3://BUCKET/PREFIX, and set AWS_ENDPOINT and AWS_REGION"
+        );
         return Ok(if text.starts_with("file:") { text.to_owned() } else { redact::url(text) });
     }
     let path = std::path::absolute(text).with_context(|| format!("cannot resolve {text}"))?;
@@ -117,6 +124,15 @@ mod tests {
         }
         for text in ["", "memory", "bucket/prefix", "~/data"] {
             assert!(store_url(text).unwrap_err().to_string().contains("./path"), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_endpoint_in_the_url_of_a_bucket_is_refused() {
+        for url in
+            ["s3://minio:9000/bucket", "s3://bucket?endpoint=http://minio:9000", "s3://bucket/a?region=b"]
+        {
+            assert!(store_url(url).unwrap_err().to_string().contains("AWS_ENDPOINT"), "{url}");
         }
     }
 

@@ -13,6 +13,7 @@ pub mod config;
 mod credentials;
 mod initial_policy;
 pub mod input;
+mod labels;
 mod memory;
 mod peer_rtt;
 mod peer_service;

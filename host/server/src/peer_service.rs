@@ -30,6 +30,7 @@ pub struct LocalService {
     pub subscriptions: Option<Subscriptions>,
     /// Set when the node has started, and only for requests from other nodes.
     pub diagnosis: Option<Arc<Diagnosis>>,
+    pub requires_tokens: bool,
 }
 
 impl LocalService {
@@ -43,6 +44,7 @@ impl LocalService {
             metadata: Some(parts.metadata.clone()),
             subscriptions: Some(parts.subscriptions.clone()),
             diagnosis,
+            requires_tokens: parts.settings.access.is_required(),
         }
     }
 }
@@ -119,6 +121,10 @@ impl PeerService for LocalService {
 
     fn catch_up(&self) -> BoxFuture<'_, Option<()>> {
         Box::pin(async { self.metadata.as_ref()?.barrier().await.ok() })
+    }
+
+    fn requires_tokens(&self) -> bool {
+        self.requires_tokens
     }
 
     fn report(&self) -> BoxFuture<'_, Option<NodeReport>> {

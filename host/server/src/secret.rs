@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use headwater_env::Env;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// A shorter value is not hidden from output that is meant to show it.
 const MIN_HIDDEN_LENGTH: usize = 16;
@@ -14,6 +14,11 @@ pub fn read(env: &Env, file: &Path) -> Result<String> {
         "" => bail!("{} is empty", file.display()),
         secret => Ok(secret.to_owned()),
     }
+}
+
+/// Where a node with this data directory keeps the admin token that it has generated.
+pub fn admin_token_file(data: &Path) -> PathBuf {
+    data.join("admin-token")
 }
 
 /// Reads the file of a secret. The error does not quote a name that may be the secret itself.

@@ -5,7 +5,7 @@
 
 use super::addresses::advertise;
 use super::session::register;
-use super::{Components, NodeError, Phase, archive, policy_sync, store_check, wal_store};
+use super::{Components, NodeError, Phase, archive, labels, policy_sync, store_check, wal_store};
 use crate::audit::Audit;
 use crate::initial_policy::InitialPolicy;
 use crate::retries::Retries;
@@ -40,6 +40,9 @@ const LINGER: Duration = Duration::from_millis(700);
 
 /// Delay between store probes.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long changed labels may hold up the start of a session.
+const LABEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Block size of the read cache.
 const CACHE_BLOCK: u64 = 256 << 10;
@@ -160,11 +163,17 @@ pub async fn serve(
             continue;
         }
 
+        // A node is ready with its new labels, unless the quorum was lost just now.
+        let relabelled =
+            parts.env.timeout(LABEL_TIMEOUT, labels::apply_changed(parts.clone(), session)).await;
         parts.warn_of_ignored_flags();
         // Before the node is ready, because the operator may then remove the old secret.
         parts.subscriptions.reseal_key().await;
         let (streams, mut tasks) = start_serving(parts, &cache, session, continues).await;
         tasks.spawn(advertise(parts.env.clone(), parts.metadata.under(session), named_addresses.clone()));
+        if relabelled.is_none() {
+            tasks.spawn(labels::apply_changed(parts.clone(), session));
+        }
         tasks.spawn(critical("store-audit", started.audit.clone().run()));
         if let Some(responder) = &started.responder {
             tasks.spawn(responder.clone().complete(parts.clone()));

@@ -8,11 +8,59 @@ use std::ops::Range;
 const MASK: &str = "***";
 /// Parts of the names of query parameters that hold credentials.
 const CREDENTIAL_NAMES: [&str; 6] = ["credential", "key", "password", "secret", "sig", "token"];
-/// The secret fields of the connection strings of Azure and libpq.
-const CONNECTION_SECRETS: [&str; 3] = ["AccountKey=", "SharedAccessSignature=", " password="];
+const BUCKET_SCHEMES: [&str; 3] = ["s3", "az", "gs"];
 
-/// Hides the user info, query and fragment of a URL, or the key of a connection string. A valid PostgreSQL URL
-/// has nothing to hide.
+/// What may be shown of a value that was given as a store. Connection strings have too many spellings to find their
+/// passwords, so all is hidden unless it has a form that a store accepts.
+pub fn store(text: &str) -> String {
+    match scheme(text) {
+        _ if !may_hold_secret(text) => url(text),
+        Some(scheme) => format!("{scheme}://{MASK}"),
+        None => MASK.to_owned(),
+    }
+}
+
+/// False for a plain name or path, and for a store's URL that has nothing but a location and known parameters.
+pub(crate) fn may_hold_secret(text: &str) -> bool {
+    let text = text.trim();
+    let lowercase = text.to_ascii_lowercase();
+    if lowercase.starts_with("file:") || lowercase.starts_with("memory:") {
+        return user_info(text).is_some();
+    }
+
+    let location = text.split(['?', '#']).next().unwrap_or_default();
+    match scheme(&lowercase) {
+        Some(_) if postgres::is_url(text) => postgres::check_no_secrets(text).is_err(),
+        Some(scheme) if BUCKET_SCHEMES.contains(&scheme) => {
+            let authority = location.split('/').nth(2).unwrap_or_default();
+            let (name, port) = authority.split_once(':').unwrap_or((authority, ""));
+            has_credentials(text) || has_settings(location) || !is_plain(name) || !is_port(port)
+        }
+        _ => !is_plain(text),
+    }
+}
+
+/// The scheme of a text that begins like a URL.
+pub(crate) fn scheme(text: &str) -> Option<&str> {
+    let (scheme, _) = text.trim().split_once("://")?;
+    is_plain(scheme).then_some(scheme)
+}
+
+fn is_plain(text: &str) -> bool {
+    text.chars().all(|c| c.is_alphanumeric() || "/._-+~".contains(c))
+}
+
+/// A password takes the place of the port if the `@` after it is missing or escaped.
+pub(crate) fn is_port(text: &str) -> bool {
+    text.trim().is_empty() || text.trim().parse::<u16>().is_ok()
+}
+
+/// Whether a part of a URL goes on as a connection string does, as in `db;Pwd=secret`.
+pub(crate) fn has_settings(part: &str) -> bool {
+    part.split_once([';', '&', '?', ' ']).is_some_and(|(_, rest)| rest.contains('='))
+}
+
+/// Hides the user info, query and fragment of a URL. A valid PostgreSQL URL has nothing to hide.
 pub fn url(text: &str) -> String {
     let mut shown = text.to_owned();
     for range in secret_ranges(text).into_iter().rev() {
@@ -25,7 +73,7 @@ pub fn url(text: &str) -> String {
 pub fn quoted(message: &str, value: &str) -> String {
     secret_ranges(value).into_iter().fold(message.to_owned(), |message, range| {
         // With its delimiters, a short secret does not match unrelated text.
-        let before = ["//", "?", "#", "="].into_iter().find(|it| value[..range.start].ends_with(it));
+        let before = ["//", "?", "#"].into_iter().find(|it| value[..range.start].ends_with(it));
         let before = before.unwrap_or_default();
         let after = if range.end < value.len() { "@" } else { "" };
         message.replace(&format!("{before}{}{after}", &value[range]), &format!("{before}{MASK}{after}"))
@@ -46,20 +94,14 @@ pub(crate) fn has_credentials(text: &str) -> bool {
     user_info(text).is_some() || names.any(|name| CREDENTIAL_NAMES.iter().any(|part| name.contains(part)))
 }
 
-/// Whether `text` is a connection string with a secret.
-pub(crate) fn is_connection_string(text: &str) -> bool {
-    CONNECTION_SECRETS.iter().any(|name| text.contains(name))
-}
-
 /// In order, and never empty.
 fn secret_ranges(text: &str) -> Vec<Range<usize>> {
     if postgres::is_url(text) && postgres::check_no_secrets(text).is_ok() {
         return Vec::new();
     }
-    let key = CONNECTION_SECRETS.iter().filter_map(|name| Some(text.find(name)? + name.len())).min();
     let query = text.find(['?', '#']).map(|at| at + 1);
     let query = query.filter(|at| text[..*at].contains("://") || text[*at..].contains('='));
-    let ranges = match (user_info(text), query.into_iter().chain(key).min()) {
+    let ranges = match (user_info(text), query) {
         // The `@` may belong to the query, or the `?` to the password.
         (Some(user), Some(tail)) if tail <= user.end => [None, Some(user.start.min(tail)..text.len())],
         (user, tail) => [user, tail.map(|tail| tail..text.len())],
@@ -98,14 +140,46 @@ mod tests {
             ("https://token@host:1/path#secret", "https://***@host:1/path#***"),
             ("postgres://me:secret@db/mine", "postgres://***@db/mine"),
             ("postgres://db/mine?table=a&pwd=secret", "postgres://db/mine?***"),
-            ("host=db password=secret", "host=db password=***"),
             ("postgres://me@db:1/mine?table=a", "postgres://me@db:1/mine?table=a"),
             ("key:secret@bucket", "***@bucket"),
             ("container?sig=secret", "container?***"),
-            ("AccountName=a;AccountKey=se/cret==;EndpointSuffix=b", "AccountName=a;AccountKey=***"),
         ] {
             assert_eq!(url(text), shown);
             assert_eq!(quoted(&format!("invalid `{text}`: é"), text), format!("invalid `{shown}`: é"));
+        }
+    }
+
+    #[test]
+    fn a_store_is_shown_only_in_a_form_that_stores_accept() {
+        for text in [
+            "Server=db;Password=secret",
+            "Data Source=tcp:db,1433;PWD = secret",
+            "Pwd=secret;Url=postgres://me@db/mine",
+            "jdbc:sqlserver://db;user=me;password=secret",
+            "db:5432:mine:me:secret",
+            "me/secret@db:1521/mine",
+            r#"{"password": "secret"}"#,
+            "sqlserver://db;pwd=secret",
+            "postgres://db;pwd=secret",
+            "postgres://me@db/mine&pwd=secret",
+            "postgres://me@db/mine?sslmode=require;Pwd=secret",
+            "postgres://me:secret%40db/mine",
+            "az://container/prefix;accountkey=secret",
+            "az://AccountKey=secret",
+            "s3://key:secret/bucket",
+            "file://me:secret@host/path",
+        ] {
+            assert!(may_hold_secret(text) && !store(text).contains("secret"), "{text}");
+        }
+        for text in [
+            "bucket/prefix",
+            "s3://bucket/env=prod/a@b",
+            "S3://bucket\r\n",
+            "file:///a b;c=d",
+            "memory://",
+            "postgres://me@a:1,[::1]:2/mine?table=a&options=-c%20search_path=b",
+        ] {
+            assert!(!may_hold_secret(text) && store(text) == text, "{text}");
         }
     }
 

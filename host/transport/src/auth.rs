@@ -114,7 +114,8 @@ impl Auth {
             Some(cluster) if cluster == self.cluster.to_string() => {}
             other => {
                 let other = other.unwrap_or_default();
-                let text = format!("this node is in cluster {}, not in {other}", self.cluster);
+                // Without a cluster secret, the id is all that keeps other users of the machine out.
+                let text = format!("this node is not in cluster {other}");
                 return reject(StatusCode::FORBIDDEN, text);
             }
         }
@@ -196,6 +197,17 @@ mod tests {
         let mut headers = HeaderMap::new();
         from.sign(&mut headers, to);
         at.check(&mut headers).map(drop).map_err(|error| error.status)
+    }
+
+    #[test]
+    fn a_stranger_does_not_learn_the_cluster_id() {
+        let cluster = 0x1234_5678_9abc;
+        let mut headers = HeaderMap::new();
+        latest(1, b"", 7, 1).sign(&mut headers, None);
+
+        let error = latest(cluster, b"", 8, 1).check(&mut headers).unwrap_err();
+        assert_eq!(error.status, StatusCode::FORBIDDEN);
+        assert!(!error.text.contains(&ClusterId(cluster).to_string()), "{}", error.text);
     }
 
     #[test]

@@ -68,7 +68,7 @@ await append(`${headwater}/sequenced`, TEXT, "a", { "stream-seq": "1" })
 await create(`${headwater}/expiring`, TEXT, "a", { "stream-ttl": "7200" })
 await Promise.all([
   start([source, `${headwater}/sequenced`]).ends(1, /another writer's Stream-Seq/),
-  start([source, `${headwater}/expiring`]).ends(0, /warning: .* a TTL of 7200 s, but its source has no expiry/),
+  start([source, `${headwater}/expiring`]).ends(1, /keeps less .* a TTL of 7200 s, but the source has no expiry/),
 ])
 
 // One bad name does not stop the others.

@@ -13,6 +13,26 @@ assert.doesNotMatch((await copy(limited, `${limited}-copy`)).stderr, /warning/)
 assert.equal((await create(`${limited}-copy`, TEXT, undefined, LIMITS)).status, 200)
 await start([limited, `${reference}/limited`]).ends(0, /warning: .* no retention limit, .* 86400 s and 1000000 bytes/)
 
+// The defaults of the destination's prefix do not apply to a copy.
+const defaults = { prefix: "/short/", ttl: "1h", retain_age: "1h", retain_bytes: 10 }
+await succeed("POST", `${process.env.HEADWATER_ADMIN_URL}/admin/defaults`, {}, JSON.stringify(defaults))
+const limitsOf = async (url) => {
+  const { headers } = await succeed("HEAD", url)
+  return ["stream-ttl", "headwater-retain-age", "headwater-retain-bytes"].map((name) => headers[name])
+}
+for (const [name, headers] of Object.entries({ unlimited: {}, ttl: { "stream-ttl": "7200" }, retained: LIMITS })) {
+  await create(`${headwater}/long/${name}`, TEXT, "one", headers)
+  assert.doesNotMatch((await copy(`${headwater}/long/${name}`, `${headwater}/short/${name}`)).stderr, /warning/)
+  assert.deepEqual(await limitsOf(`${headwater}/short/${name}`), await limitsOf(`${headwater}/long/${name}`))
+}
+
+// A destination that keeps less gets no data.
+await create(`${headwater}/smaller`, TEXT, undefined, { ...LIMITS, "headwater-retain-bytes": "10" })
+for (const source of [limited, `${headwater}/long/unlimited`]) {
+  await start([source, `${headwater}/smaller`]).ends(1, /keeps less .* 86400 s and 10 bytes/)
+}
+assert.equal(await text(`${headwater}/smaller`), "")
+
 // Trims what was copied, on some sides, before the last round.
 async function trimDuring(name, { server = headwater, limits = {}, sides, status = 0 }) {
   const urls = { from: `${headwater}/${name}`, to: `${server}/${name}-copy` }

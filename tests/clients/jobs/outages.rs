@@ -130,3 +130,30 @@ fn a_job_outlives_the_stream_that_has_replaced_its_log() {
         job.exits(7).await
     });
 }
+
+#[test]
+fn a_writer_that_ends_leaves_the_successor_of_its_stream_alone() {
+    run(async {
+        let cluster = one_node().await?;
+        let job = Process::start(&cluster, "run /job -- sh -c 'read line; echo $line; read line; exit 7'")?;
+        headwater(&cluster, "create /lines --content-type text/plain", 0).await?;
+        let lines = Process::start(&cluster, "append /lines --lines --close")?;
+
+        for (name, mut writer, status) in [("/job", job, 7), ("/lines", lines, 1)] {
+            writer.write("old\n").await?;
+            expect_log(&cluster, name, "old\n", "open").await?;
+
+            // No renewal may find the name free.
+            kill_process(writer.pid, Signal::STOP)?;
+            headwater(&cluster, &format!("delete {name}"), 0).await?;
+            headwater(&cluster, &format!("create {name} --content-type text/plain"), 0).await?;
+            writer.child.stdin = None;
+            kill_process(writer.pid, Signal::CONT)?;
+
+            writer.exits(status).await?;
+            writer.prints("another has its name").await?;
+            expect_log(&cluster, name, "", "open").await?;
+        }
+        Ok(())
+    });
+}

@@ -11,6 +11,7 @@ pytestmark = pytest.mark.anyio
 
 TASKS = 200
 TURNS_PER_REQUEST = 10
+EVENTS_PER_TURN = 8
 
 
 class Server:
@@ -61,12 +62,13 @@ async def test_an_append_does_not_wait_for_every_reader() -> None:
     for reader in readers:
         reader.cancel()
     await asyncio.wait(readers)
-    assert 0 < events < TASKS / 2
+    # Queueing, sending and completing the append take four more turns.
+    assert 0 < events <= EVENTS_PER_TURN * (TURNS_PER_REQUEST + 4) < TASKS
 
 
 async def test_a_burst_of_requests_starts_gradually() -> None:
     """Each one's timeouts would otherwise include the work of all others."""
     server = Server()
     streams = client_of(server)
-    await asyncio.gather(*(streams.append("/a", number) for number in range(TASKS)))
+    await asyncio.gather(*(streams.append(f"/{number}", number) for number in range(TASKS)))
     assert TURNS_PER_REQUEST < server.most_in_flight < TASKS / 2

@@ -3,7 +3,7 @@
 import asyncio
 import gc
 import json
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterable, AsyncIterator
 
 import httpx
 import pytest
@@ -227,10 +227,58 @@ async def test_a_writer_leaves_a_recreated_stream_alone(
         return await network.deliver(request)
 
     network.fault = recreate
-    with fails_with("producer-gap"):
+    with fails_with("deleted"):
         await watched.write(name, Model(is_writing=True), close_after=NEVER)
     history = await streams.history(name)
     assert (history.messages, history.reason) == ([], None)
+
+
+@pytest.mark.parametrize("first_request", ["append", "renew", "close", "cancel"])
+async def test_no_first_request_reaches_a_recreated_stream(
+    streams: AsyncHeadwater, watched: AsyncHeadwater, network: Network, name: str, first_request: str
+) -> None:
+    """Two writes, so that they can share batches."""
+    replaced = asyncio.Event()
+
+    async def hold(request: httpx.Request) -> httpx.Response:
+        if request.method != "PUT":
+            await replaced.wait()
+        return await network.deliver(request)
+
+    def new_source() -> AsyncIterable[object]:
+        if first_request == "close":
+            return source()
+        return Model(1) if first_request == "append" else Model()
+
+    network.fault = hold
+    replies = {stream: watched.write(stream, new_source(), close_after=NEVER) for stream in (f"{name}/1", f"{name}/2")}
+    for stream, reply in replies.items():
+        await reply.created
+        await streams.delete(stream)
+        await streams.create(stream)
+        if first_request == "cancel":
+            reply.cancel()
+    replaced.set()
+
+    for stream, reply in replies.items():
+        with pytest.raises(asyncio.CancelledError) if first_request == "cancel" else fails_with("deleted"):
+            await reply
+        history = await streams.history(stream)
+        assert (history.messages, history.reason) == ([], None)
+
+
+async def test_a_writer_continues_after_the_append_of_another(
+    streams: AsyncHeadwater, watched: AsyncHeadwater, network: Network, name: str
+) -> None:
+    model = Model()
+    reply = watched.write(name, model, close_after=NEVER)
+    await reply.created
+    await streams.append(name, "other")
+    earlier = len(network.renewals())
+    await until(lambda: len(network.renewals()) >= earlier + 2)
+    model.finish.set()
+    await reply
+    assert await stored(streams, name) == (["other"], "completed")
 
 
 async def test_cancelling_during_a_request_fails_the_reply(

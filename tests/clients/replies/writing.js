@@ -188,7 +188,58 @@ export async function checkWriting(options) {
     await streams.delete(name)
     await streams.create(name)
     replaced.open()
-    await assert.rejects(writing, { code: "producer-gap" })
+    await assert.rejects(writing, { code: "deleted" })
     assert.equal((await streams.history(name)).reason, undefined)
+  })
+
+  /** Starts two writes, so that they share batches. Their requests wait until `change` has run for each stream. */
+  async function writesAfter(name, source, change) {
+    const changed = gate()
+    async function held(url, init) {
+      if (init.method !== "PUT") await changed
+      return fetch(url, init)
+    }
+    const writer = new Headwater({ ...options, fetch: held, timeout: 300 })
+    const writes = [1, 2].map((number) => [`${name}/${number}`, writer.write(`${name}/${number}`, source)])
+    for (const [stream, writing] of writes) {
+      writing.catch(() => undefined)
+      await writing.created
+      await change(stream)
+    }
+    changed.open()
+    return writes
+  }
+
+  await check("no first request of a writer reaches the next stream of its name", async (name) => {
+    const sources = { append: silentAfter([1]).source, renew: gate, close: () => [], fail: () => assert.fail() }
+    for (const [kind, source] of Object.entries(sources)) {
+      async function replace(stream) {
+        await streams.delete(stream)
+        await streams.create(stream)
+      }
+      for (const [stream, writing] of await writesAfter(`${name}/${kind}`, source, replace)) {
+        await assert.rejects(writing, { code: kind === "fail" ? "ERR_ASSERTION" : "deleted" })
+        const { messages, reason } = await streams.history(stream)
+        assert.deepEqual({ messages, reason }, { messages: [], reason: undefined })
+      }
+    }
+  })
+
+  await check("a writer does not report the ending of the next stream of its name", async (name) => {
+    async function replace(stream) {
+      await streams.delete(stream)
+      await streams.write(stream, () => ["new"])
+    }
+    for (const [, writing] of await writesAfter(name, () => ["old"], replace)) {
+      await assert.rejects(writing, { code: "deleted" })
+    }
+  })
+
+  await check("a writer continues after the append of another", async (name) => {
+    const append = (stream) => streams.append(stream, "other")
+    for (const [stream, writing] of await writesAfter(name, () => ["own"], append)) {
+      await writing
+      await holds(streams.read(stream), ["other", "own"])
+    }
   })
 }

@@ -144,16 +144,19 @@ impl Node {
         format!("{}{path}", self.base())
     }
 
-    /// A client for the node's admin listener.
+    /// A client for the node's admin listener, with the token that the node has generated, if any.
     pub fn admin(&self) -> Admin {
         let settings = held(&self.settings);
-        Admin::new(self.client.clone(), settings.base(settings.admin_port))
+        let generated = fs::read_to_string(settings.data.join("admin-token")).ok();
+        let with_token = generated.and_then(|token| self.client.clone().with_token(&token).ok());
+        Admin::new(with_token.unwrap_or_else(|| self.client.clone()), settings.base(settings.admin_port))
     }
 
     /// Runs a `headwater` command against the node's admin listener and waits for it to exit.
     pub async fn try_command(&self, args: &[&str]) -> Result<Output> {
         let mut command = tokio::process::Command::new(&self.binary);
         command.args(args).args(["--admin", self.admin().base()]).kill_on_drop(true);
+        command.env("HEADWATER_DATA", self.settings().data);
         command.envs(self.ca_file.exists().then_some(("SSL_CERT_FILE", &self.ca_file)));
         let output = tokio::time::timeout(COMMAND_TIMEOUT, command.output()).await;
         Ok(output.with_context(|| format!("{args:?} timed out after {COMMAND_TIMEOUT:?}"))??)
@@ -240,6 +243,8 @@ impl Node {
             .args(settings.slots.iter().flat_map(|slots| ["--slots".to_owned(), slots.to_string()]))
             .args(&settings.args)
             .env("RUST_BACKTRACE", "1")
+            // Tests send any `Host` and `Origin`.
+            .env("HEADWATER_AUTH", "none")
             .envs(&settings.env)
             .stdin(Stdio::null())
             .stdout(Stdio::from(log.try_clone()?))

@@ -267,6 +267,13 @@ pub struct PgBouncer {
 }
 
 impl PgBouncer {
+    /// Runs a statement through the pooler, as the clients' user.
+    pub async fn sql(&self, server: &Postgres, statement: &str) -> Result<()> {
+        let mut psql = server.command("psql", NAME)?;
+        psql.env("PGPORT", self.port.to_string()).args(["--no-psqlrc", "--command", statement]);
+        output(psql).await.map(drop)
+    }
+
     /// Starts a pooler for `server`.
     pub async fn start(server: &Postgres) -> Result<PgBouncer> {
         let port = ports::reserve();

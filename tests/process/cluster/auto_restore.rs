@@ -99,9 +99,9 @@ fn variables_alone_give_a_node_with_tokens() {
             ("HEADWATER_ADVERTISE", "http://localhost:4437"),
             ("HEADWATER_AUTH", "required"),
             ("HEADWATER_ADMIN", "0.0.0.0:4537"),
-            ("HEADWATER_ADMIN_TOKEN", "5ec7e75ec7e7"),
+            ("HEADWATER_ADMIN_TOKEN", "5ec7e75ec7e75ec7e75ec7e75ec7e75ec7e7"),
             ("HEADWATER_PEER", "0.0.0.0:4637"),
-            ("HEADWATER_CLUSTER_SECRET", "5ec7e75ec7e7"),
+            ("HEADWATER_CLUSTER_SECRET", "5ec7e75ec7e75ec7e75ec7e75ec7e75ec7e7"),
         ]);
         let directory = tempfile::tempdir()?;
         let [client, admin, peer] = [(); 3].map(|()| format!("127.0.0.1:{}", ports::reserve()));

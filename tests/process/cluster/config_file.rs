@@ -6,6 +6,9 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
 
+const TOKEN: &str = "a-token-of-at-least-32-characters";
+const SECRET: &str = "a-secret-of-at-least-32-characters";
+
 fn headwater(dir: &Path, line: &str, variables: &[(&str, &str)]) -> Result<Output> {
     let mut command = Command::new(env!("CARGO_BIN_EXE_headwater"));
     command.args(line.split_whitespace()).current_dir(dir).env_clear().envs(variables.iter().copied());
@@ -90,6 +93,20 @@ fn a_dump_keeps_the_failover_mode() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn a_dump_keeps_a_node_local_only() -> Result<()> {
+    for (flags, expected) in [
+        ("", json!([null, []])),
+        ("--cors-origin https://app.example", json!([null, ["https://app.example"]])),
+        ("--auth none", json!(["none", ["*"]])),
+        ("--auth required", json!(["required", ["*"]])),
+    ] {
+        let config = round_trip(flags)?;
+        assert_eq!(json!([config["auth"], config["cors_origin"]]), expected, "{flags}");
+    }
+    Ok(())
+}
+
 const SINGLE_KEYS: [&str; 9] =
     ["auto_restore", "voters", "node", "data", "listen", "admin", "peer", "auth", "drain_timeout"];
 
@@ -101,7 +118,7 @@ fn single_values(config: &Value) -> Value {
 fn single_is_a_set_of_defaults() -> Result<()> {
     let dir = tempfile::tempdir()?;
     fs::write(dir.path().join("node.toml"), "single = true")?;
-    let token = ("HEADWATER_APP_TOKEN", "a token");
+    let token = ("HEADWATER_APP_TOKEN", TOKEN);
     let expected = json!([
         true,
         1,
@@ -124,7 +141,8 @@ fn single_is_a_set_of_defaults() -> Result<()> {
     }
     ensure!(!dir.path().join("headwater-data").exists());
 
-    let variables = [("PORT", "8080"), ("HEADWATER_ADMIN_TOKEN", "a"), ("HEADWATER_CLUSTER_SECRET", "s")];
+    let variables =
+        [("PORT", "8080"), ("HEADWATER_ADMIN_TOKEN", TOKEN), ("HEADWATER_CLUSTER_SECRET", SECRET)];
     let expected =
         json!([true, 1, 1, "headwater-data", "[::]:8080", "[::]:4537", "[::]:4637", "required", "3s"]);
     assert_eq!(single_values(&dump(dir.path(), "--single --store ./s", &variables)?), expected);
@@ -137,9 +155,9 @@ fn single_is_a_set_of_defaults() -> Result<()> {
 fn single_advertises_the_private_address_on_fly() -> Result<()> {
     let dir = tempfile::tempdir()?;
     for (flags, secret, expected) in [
-        ("", "s", json!("[fdaa::2]:4637")),
-        ("--advertise-peer other:1", "s", json!("other:1")),
-        ("--peer 127.0.0.1:1", "s", Value::Null),
+        ("", SECRET, json!("[fdaa::2]:4637")),
+        ("--advertise-peer other:1", SECRET, json!("other:1")),
+        ("--peer 127.0.0.1:1", SECRET, Value::Null),
         ("", "", Value::Null),
     ] {
         let variables = [("FLY_PRIVATE_IP", "fdaa::2"), ("HEADWATER_CLUSTER_SECRET", secret)];
@@ -157,7 +175,7 @@ fn flags_variables_and_the_file_override_single() -> Result<()> {
         ("PORT", "not read"),
         ("HEADWATER_LISTEN", "127.0.0.1:1"),
         ("HEADWATER_AUTH", "none"),
-        ("HEADWATER_CLUSTER_SECRET", "s"),
+        ("HEADWATER_CLUSTER_SECRET", SECRET),
     ];
     let config =
         dump(dir.path(), "--single --store ./s --config node.toml --data d --admin 127.0.0.1:2", &variables)?;
@@ -172,12 +190,12 @@ fn flags_variables_and_the_file_override_single() -> Result<()> {
 fn contradictions_and_omissions_around_single_are_usage_errors() -> Result<()> {
     let dir = tempfile::tempdir()?;
     fs::write(dir.path().join("off.toml"), "auto-restore = false")?;
-    let token = ("HEADWATER_APP_TOKEN", "a token");
+    let token = ("HEADWATER_APP_TOKEN", TOKEN);
     for (flags, variable, expected) in [
         ("--data d", ("HEADWATER_SINGLE", "false"), "--node-id"),
         ("--node-id 1", ("HEADWATER_SINGLE", "0"), "--data"),
         ("--single", ("HEADWATER_APP_TOKEN", " "), "--single requires a credential"),
-        ("--single", ("HEADWATER_CLUSTER_SECRET", "s"), "--single requires a credential"),
+        ("--single", ("HEADWATER_CLUSTER_SECRET", SECRET), "--single requires a credential"),
         ("--single --auth none", ("HEADWATER_AUTO_RESTORE", "false"), "--single needs --auto-restore"),
         ("--single --config off.toml", token, "--single needs --auto-restore"),
         ("--single --auto-restore=false", token, "--auto-restore"),

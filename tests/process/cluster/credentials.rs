@@ -17,12 +17,13 @@ async fn secured_cluster() -> Result<Cluster> {
     builder.arg("--auth", "required").arg("--auth-max-staleness", "1m").start().await
 }
 
-/// Runs a command against node 1 with only these variables besides its URL and CA. Returns stdout, or stderr as
-/// the error.
+/// Runs a command against node 1 with only these variables besides its URL, CA and data directory. Returns
+/// stdout, or stderr as the error.
 async fn headwater(cluster: &Cluster, line: &str, variables: &[(&str, &str)]) -> Result<String> {
     let mut command = Command::new(env!("CARGO_BIN_EXE_headwater"));
     command.args(line.split(' ')).current_dir(cluster.dir()).env_clear().kill_on_drop(true);
     command.env("HEADWATER_URL", cluster.node(1).base()).env("HEADWATER_CA_FILE", cluster.ca_file());
+    command.env("HEADWATER_DATA", cluster.node(1).settings().data);
     let output = timeout(WAIT_TIMEOUT, command.envs(variables.iter().copied()).output()).await??;
     ensure!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?)
@@ -54,7 +55,7 @@ fn stream_commands_take_a_token_to_the_owner() {
         assert_eq!(headwater(&cluster, &format!("ls /a/ --url {other}"), &admin_token).await?, "/a/x\n");
         let listed = with_token(&format!("ls /a/ --json --url {other}")).await?;
         ensure!(listed.contains("content_type") && !listed.contains("owner"), "{listed}");
-        let listed = with_token(&format!("ls --json --admin {}", owner.admin().base())).await?;
+        let listed = with_token(&format!("ls --json --admin {}", cluster.node(1).admin().base())).await?;
         ensure!(listed.contains("owner"), "{listed}");
         assert_eq!(with_token("ls /a/").await?, "/a/x\n");
 

@@ -598,3 +598,21 @@ fn the_systemd_unit_describes_a_secured_cluster() {
         check_cluster(directory, definitions.collect()).await
     });
 }
+
+#[test]
+fn only_the_owner_and_the_group_can_read_the_credentials_of_a_node() {
+    run(async {
+        let directory = &test_dir()?;
+        // The second run renews them.
+        make_credentials(directory).await?;
+        let node = make_credentials(directory).await?.join("node1");
+        super::file_modes::expect_private(&node).await?;
+        let unreadable = output(Command::new("find").arg(&node).args(["!", "-perm", "-g=r"])).await?;
+        ensure!(unreadable.is_empty(), "{unreadable}");
+
+        let file = parse_yaml(&fs::read_to_string(format!("{DEPLOY}/compose.yaml"))?).await?;
+        let groups = &file[0]["services"]["node1"]["group_add"];
+        ensure!(text(&groups[0]).starts_with("${CREDENTIALS_GID"), "{groups}");
+        Ok(())
+    });
+}

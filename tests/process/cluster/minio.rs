@@ -52,6 +52,22 @@ fn a_cluster_fails_over_and_warns_about_versioning_and_profiles() {
 }
 
 #[test]
+fn a_purge_fails_once_the_bucket_keeps_versions() {
+    run(async {
+        let (minio, cluster) = prepare(headwater_harness::cluster!().nodes(1)).await?;
+        cluster.start_all().await?;
+        let admin = cluster.node(1).admin();
+        let purge = ["purge", "--wait", "--json", "--admin", admin.base()];
+        super::backup::headwater(0, &purge, &Default::default()).await?;
+
+        minio.set_versioning("Enabled").await?;
+        let (stdout, stderr) = super::backup::headwater(1, &purge, &Default::default()).await?;
+        ensure!(stdout.contains("warnings") && stderr.contains("noncurrent versions"), "{stdout}{stderr}");
+        Ok(())
+    });
+}
+
+#[test]
 fn a_node_starts_behind_a_gateway_without_bulk_delete() {
     run(async {
         let (minio, cluster) = prepare(headwater_harness::cluster!().nodes(1)).await?;

@@ -17,6 +17,7 @@ mod doctor;
 mod durability;
 mod erasure;
 mod fairness;
+mod file_modes;
 mod input;
 mod members;
 mod metrics;

@@ -2,7 +2,7 @@
 
 use super::backup::headwater;
 use anyhow::ensure;
-use headwater_harness::{Store, eventually, run};
+use headwater_harness::{Store, placed_stream, reads_everywhere, run, test_dir};
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -63,20 +63,73 @@ fn backup_recognizes_the_bucket_under_another_endpoint() {
 }
 
 #[test]
-fn serve_and_restore_warn_about_a_store_in_the_data_directory() {
+fn a_new_store_in_the_data_directory_is_refused_before_anything_is_created() {
     run(async {
-        let cluster = headwater_harness::cluster!().nodes(1).slow_eviction().prepare().await?;
-        let (node, warning) = (cluster.node(1), "inside the data directory");
-        node.configure(|settings| settings.store = format!("file://{}/store", settings.data.display()));
+        let root = test_dir()?;
+        fs::create_dir(root.join("data"))?;
+        symlink(root.join("data"), root.join("link"))?;
+        let path = |name: &str| root.join(name).display().to_string();
+        let data = path("data");
+
+        for (store, wal_store, code) in [
+            ("data", "wal", 2),
+            ("data/a/store", "wal", 2),
+            ("link/store", "wal", 2),
+            ("store", "data/wal", 2),
+            ("data-store", "wal", 0),
+        ] {
+            let store = path(store);
+            let wal_store = path(wal_store);
+            let stores = ["--store", &store, "--wal-store", &wal_store];
+            let args = [&["serve", "--dump-config", "--node-id=1", "--data", &data][..], &stores].concat();
+            let (_, stderr) = headwater(code, &args, &BTreeMap::new()).await?;
+            ensure!(stderr.contains("inside the data directory") == (code == 2), "{args:?}: {stderr}");
+        }
+        ensure!(fs::read_dir(&data)?.next().is_none());
+        Ok(())
+    });
+}
+
+#[test]
+fn an_existing_store_in_the_data_directory_starts_and_is_spared() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(1).slow_eviction().start().await?;
+        let node = cluster.node(1);
+        placed_stream(&cluster, node, "/s").await?;
+        node.terminate().await?;
+
+        let data = node.settings().data;
+        let store = data.join("store").display().to_string();
+        fs::rename(cluster.store_dir(), &store)?;
+        node.configure(|settings| settings.store = store.clone());
         node.start().await?;
-        eventually("the warning", || async {
-            ensure!(node.log().contains(warning), "{}", node.log());
-            Ok(())
-        })
-        .await?;
-        node.kill().await?;
-        let restore = node.restore(&["--dry-run"], "").await?;
-        ensure!(String::from_utf8_lossy(&restore.stderr).contains(warning), "{restore:?}");
+        reads_everywhere(&cluster, "/s", b"first of /s\n").await?;
+        node.terminate().await?;
+
+        fs::write(data.join("identity"), "damaged")?;
+        let data = data.display().to_string();
+        for command in ["serve", "restore"] {
+            let args = [command, "--node-id=1", "--data", &data, "--store", &store];
+            let (_, stderr) = headwater(1, &args, &BTreeMap::new()).await?;
+            let error = stderr.lines().last().unwrap_or_default();
+            ensure!(error.contains("keep the store and set --data to a new directory"), "{stderr}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_backup_in_the_data_directory_does_not_become_a_store() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(1).slow_eviction().start().await?;
+        let admin = cluster.node(1).admin();
+        let data = cluster.dir().join("new").display().to_string();
+        let backup = format!("{data}/backup");
+        headwater(0, &["backup", "--to", &backup, "--admin", admin.base()], &BTreeMap::new()).await?;
+
+        let args = ["restore", "--node-id=1", "--data", &data, "--store", &backup, "--yes"];
+        let (_, stderr) = headwater(1, &args, &BTreeMap::new()).await?;
+        ensure!(stderr.contains("set --data to a directory that does not contain it"), "{stderr}");
         Ok(())
     });
 }

@@ -306,8 +306,8 @@ fn the_parameters_of_libpq_take_effect() {
         let variables = [("PGHOST", "127.0.0.1"), ("PGPORT", &port), ("PGPASSWORD", PASSWORD)];
         open_with("postgresql://headwater@/headwater?connect_timeout=10", &variables)?.probe().await?;
         server.sql("CREATE SCHEMA other AUTHORIZATION headwater").await?;
-        with("options=-c%20search_path%3Dother")?.claim_cluster(7).await?;
-        ensure!(server.sql("SELECT key FROM other.t").await? == "cluster");
+        open(&format!("{}&options=-c%20search_path%3Dother", server.url("u")))?.claim_cluster(7).await?;
+        ensure!(server.sql("SELECT key FROM other.u").await? == "cluster");
         expect_failure(&with("channel_binding=require")?, &["channel binding", "TLS"]).await?;
 
         server.enable_tls(&version_1_identity()?).await?;
@@ -515,6 +515,83 @@ fn the_table_stops_growing_under_writes_and_deletes() {
         }
         let size: u64 = server.sql("SELECT pg_total_relation_size('t')").await?.parse()?;
         ensure!((ROUND_BYTES..3 * ROUND_BYTES).contains(&size), "{size} bytes");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_changed_search_path_never_leads_to_an_empty_store() {
+    run(async {
+        let server = Postgres::start().await?;
+        let url = server.url("t");
+        let running = open(&url)?;
+        running.claim_cluster(7).await?;
+        server.sql("CREATE SCHEMA other AUTHORIZATION headwater").await?;
+
+        server.sql("ALTER ROLE headwater SET search_path = other, public").await?;
+        create(&open(&url)?, "visible", "x").await?;
+
+        server.sql("ALTER ROLE headwater SET search_path = other").await?;
+        let hidden = open(&url)?;
+        ensure!(hidden.cluster_id().await.is_err(), "a hidden table passes for an empty store");
+        expect_failure(&hidden, &["search_path", "table=public.t"]).await?;
+        ensure!(server.sql("SELECT to_regclass('other.t')").await?.is_empty());
+        ensure!(open(&server.url("public.t"))?.cluster_id().await? == Some(7));
+
+        // A URL that names the schema gets a store of its own, which a running process does not stray into.
+        open(&format!("{url}&options=-c%20search_path%3Dother"))?.claim_cluster(8).await?;
+        server
+            .sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'headwater'")
+            .await?;
+        wait_for_result(&server, CLIENTS, "0").await?;
+        create(&running, "later", "x").await?;
+        ensure!(server.sql("SELECT key FROM public.t ORDER BY key").await? == "cluster\nlater\nvisible");
+        Ok(())
+    });
+}
+
+#[test]
+fn another_client_of_a_pooler_cannot_redirect_statements() {
+    run(async {
+        let server = Postgres::start().await?;
+        let pooler = PgBouncer::start(&server).await?;
+        let url = url_at(pooler.port(), "t");
+        let running = open(&url)?;
+        running.claim_cluster(7).await?;
+        server.sql("CREATE SCHEMA other AUTHORIZATION headwater").await?;
+        open(&server.url("other.t"))?.claim_cluster(8).await?;
+
+        // So far the pooler has needed one connection to the server, which keeps this setting.
+        pooler.sql(&server, "SET search_path = other").await?;
+        create(&running, "later", "x").await?;
+        ensure!(server.sql("SELECT key FROM public.t ORDER BY key").await? == "cluster\nlater");
+        let found = open(&url)?.cluster_id().await;
+        ensure!(!matches!(found, Ok(None | Some(8))), "{found:?}");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_schema_can_have_any_name() {
+    run(async {
+        let server = Postgres::start().await?;
+        let schema = r#""It's ""$$\ odd""#;
+        server.sql(&format!("CREATE SCHEMA {schema} AUTHORIZATION headwater")).await?;
+        server.sql(&format!("ALTER ROLE headwater SET search_path = {schema}")).await?;
+        check_objects(&open(&server.url("t"))?).await
+    });
+}
+
+#[test]
+fn a_table_is_opened_but_not_created_in_a_database_that_the_url_omits() {
+    run(async {
+        let server = Postgres::start().await?;
+        let url = format!("postgres://headwater@127.0.0.1:{}?table=t", server.port());
+        expect_failure(&open(&url)?, &["does not name the database", "/DATABASE"]).await?;
+
+        open(&server.url("t"))?.claim_cluster(7).await?;
+        let store = open(&url)?;
+        ensure!(create(&store, "key", "x").await?.is_none() && store.cluster_id().await? == Some(7));
         Ok(())
     });
 }

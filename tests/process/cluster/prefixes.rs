@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use headwater_harness::node::ON_TERMINAL;
-use headwater_harness::{Node, run};
+use headwater_harness::{Node, Receiver, run};
 use serde_json::{Value, json};
 use std::process::Stdio;
 use tokio::process::Command;
@@ -83,6 +83,10 @@ fn deleting_by_prefix_counts_asks_and_spares_other_streams() {
             ensure!(printed.contains(expected) && !printed.contains("/ab"), "{printed}");
         }
         ensure!(printed.contains("`headwater delete STREAM`:\n    /a\n"), "{printed}");
+        for (path, status) in [("/a/__ds/subscriptions/inside", 404), ("/ab/__ds/subscriptions/outside", 200)]
+        {
+            client.get(node.url(path)).send().await?.expect(status)?;
+        }
         assert_eq!(names(node).await?, ["/a", "/ab", "/ab/1", "/fork"]);
         assert_eq!(client.read_all(&node.url("/fork")).await?, "data");
         Ok(())
@@ -101,7 +105,7 @@ fn a_delete_by_prefix_that_stops_can_be_resumed() {
             std::fs::write(&file, text)?;
             anyhow::Ok((file.display().to_string(), format!("Bearer {text}")))
         };
-        let (file, bearer) = token(json!(["create", "list"])).await?;
+        let (file, bearer) = token(json!(["create", "list", "append", "subscribe"])).await?;
         for name in ["/a/1", "/a/2"] {
             cluster.client().put(node.url(name)).header("authorization", &bearer).create().await?;
         }
@@ -112,9 +116,51 @@ fn a_delete_by_prefix_that_stops_can_be_resumed() {
             "{printed}"
         );
 
+        let subscription = node.url("/a/__ds/subscriptions/s");
+        let spec = json!({ "type": "pull-wake", "pattern": "*", "wake_stream": "wake" });
+        let subscribe = cluster.client().put(&subscription).header("authorization", &bearer);
+        subscribe.body(spec.to_string()).send().await?.expect(201)?;
         token(json!(["list", "delete"])).await?;
+        let printed = delete(node, &arguments, "", 1).await?;
+        ensure!(printed.contains("`subscribe` permission") && names(node).await?.len() == 2, "{printed}");
+
+        cluster.client().delete(&subscription).header("authorization", &bearer).send().await?.expect(204)?;
         ensure!(delete(node, &arguments, "", 0).await?.contains("deleted 2 streams"));
         ensure!(names(node).await?.is_empty());
+        Ok(())
+    });
+}
+
+#[test]
+fn the_webhooks_of_a_removed_tenant_do_not_follow_the_next() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(1).env("HEADWATER_ALLOW_LISTING", "true");
+        let cluster = cluster.env("HEADWATER_ALLOW_LOOPBACK_WEBHOOKS", "true").start().await?;
+        let node = cluster.node(1);
+        let client = cluster.client();
+        let receiver = Receiver::start(json!({ "done": true })).await?;
+        let subscribe = async |path: &str, pattern: &str| {
+            let spec = json!({ "type": "webhook", "pattern": pattern, "webhook": { "url": receiver.url() } });
+            client.put(node.url(path)).body(spec.to_string()).send().await?.expect(201)
+        };
+
+        subscribe("/t/a/__ds/subscriptions/an%20id%2F%25%3F", "**").await?;
+        subscribe("/__ds/subscriptions/by-pattern", "t/a/**").await?;
+        subscribe("/t/__ds/subscriptions/operator", "**").await?;
+        // More than one page of a listing.
+        for number in 0..100 {
+            subscribe(&format!("/t/a/{number}/__ds/subscriptions/s"), "*").await?;
+        }
+        let printed = delete(node, &["--prefix", "/t/a/", "--yes"], "", 0).await?;
+        ensure!(printed.contains("deleted 102 subscriptions"), "{printed}");
+
+        let left = client.get(node.url("/__ds/subscriptions")).send().await?.expect(200)?.json()?;
+        assert_eq!(left, json!({ "subscriptions": ["/t/__ds/subscriptions/operator"], "next": null }));
+
+        client.create(node.url("/t/a/1/next")).await?;
+        client.append(node.url("/t/a/1/next"), "data").await?;
+        let call = receiver.wait_for("a wake", |_| true).await?;
+        assert_eq!(call.body["subscription_id"], "operator");
         Ok(())
     });
 }
@@ -150,10 +196,12 @@ fn the_token_of_the_manual_removes_a_tenant() {
         let arguments =
             ["--prefix", "/tenants/acme/", "--yes", "--token-file", &file, "--admin", admin.base()];
         let printed = delete(node, &arguments, "", 0).await?;
-        ensure!(printed.contains("could not look for") && printed.contains("subscriptions"), "{printed}");
+        ensure!(
+            printed.contains("deleted 1 subscription") && printed.contains("could not look for"),
+            "{printed}"
+        );
         delete(node, &["/tenants/acme", "--token-file", &file], "", 0).await?;
-        let remover = cluster.client().clone().with_token(token.trim())?;
-        remover.delete(&subscription).send().await?.expect(204)?;
+        owner.get(&subscription).send().await?.expect(404)?;
         ensure!(names(node).await?.is_empty());
         Ok(())
     });

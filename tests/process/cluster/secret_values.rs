@@ -72,7 +72,7 @@ fn single_refuses_every_weak_secret() -> Result<()> {
 }
 
 #[test]
-fn a_weak_secret_blocks_no_upgrade() {
+fn a_weak_secret_is_allowed_on_loopback() {
     run(async {
         let cluster = cluster!().nodes(1).env("HEADWATER_SECONDARY_SECRET", PLACEHOLDER);
         let cluster = cluster.env("HEADWATER_ADMIN_TOKEN", "short").prepare().await?;

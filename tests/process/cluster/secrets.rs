@@ -8,6 +8,8 @@ use std::fs;
 use std::process::Command;
 
 const SECRET: &str = "hunter2";
+/// Stands for a space within an argument.
+const SPACE: &str = "␣";
 const SERVE: &str = "serve --node-id 1 --data d --dump-config";
 
 /// Runs a command beside a `node.toml`. Fails if it shows the secret, or not the `expected` text.
@@ -17,7 +19,7 @@ fn check(line: &str, variables: &[(&str, &str)], file: &str, expected: &str) -> 
     // A command that accepts its arguments reaches nothing.
     let unused = format!("http://127.0.0.1:{}", ports::reserve());
     let mut command = Command::new(env!("CARGO_BIN_EXE_headwater"));
-    command.args(line.split(' ')).current_dir(dir.path()).env_clear();
+    command.args(line.split(' ').map(|word| word.replace(SPACE, " "))).current_dir(dir.path()).env_clear();
     command.envs(
         ["AWS_ENDPOINT", "AZURE_STORAGE_ENDPOINT", "GOOGLE_BASE_URL", "HEADWATER_ADMIN_URL", "HEADWATER_URL"]
             .map(|name| (name, &unused)),
@@ -60,16 +62,47 @@ fn credentials_in_a_store_url_are_rejected_with_the_variables_to_use() -> Result
             ensure!(check(&line, variables, &file, remedy)? != Some(0), "{line} accepts {url}");
         }
         for line in ["serve --help", "serve -h", "help restore"] {
-            ensure!(check(line, &variable, "", "HEADWATER_STORE=")? == Some(0));
+            ensure!(check(line, &variable, "", "HEADWATER_STORE")? == Some(0));
         }
     }
     Ok(())
 }
 
 #[test]
-fn other_parameters_of_an_s3_url_are_accepted_and_hidden() -> Result<()> {
+fn a_password_in_any_spelling_is_hidden_wherever_a_store_is_given() -> Result<()> {
+    for value in [
+        "Server=db;Password=hunter2",
+        "Data Source=tcp:db,1433; User ID=me; PWD = hunter2",
+        "host=db;Pwd=hunter2",
+        "password=hunter2 host=db",
+        "jdbc:sqlserver://db:1433;user=me;password=hunter2",
+        "postgres://me@db/mine?sslmode=require;pwd=hunter2",
+    ] {
+        let word = value.replace(' ', SPACE);
+        for line in [
+            format!("{SERVE} --store {word}"),
+            format!("{SERVE} --store ./s --wal-store={word}"),
+            format!("{SERVE} --store ./s --config node.toml"),
+            format!("backup --to ./copy --wal-store {word}"),
+            format!("restore --node-id 1 --data d --store {word}"),
+            format!("verify --store . --wal-store {word}"),
+            format!("verify {word}"),
+            word,
+        ] {
+            let code = check(&line, &[], &format!("wal-store = '{value}'"), "***")?;
+            ensure!(code != Some(0), "{line} succeeds");
+        }
+        for name in ["HEADWATER_STORE", "HEADWATER_WAL_STORE"] {
+            check("serve --help", &[(name, value)], "", name)?;
+        }
+    }
+    check(&format!("{SERVE} --store host=db password=hunter2"), &[], "", "password=***").map(drop)
+}
+
+#[test]
+fn other_parameters_of_an_s3_url_are_refused_and_hidden() -> Result<()> {
     let line = format!("{SERVE} --store s3://bucket/a@b?x=hunter2");
-    ensure!(check(&line, &[], "", "s3://bucket/a@b?***")? == Some(0));
+    ensure!(check(&line, &[], "", "***")? == Some(2));
     Ok(())
 }
 

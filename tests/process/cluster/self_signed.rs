@@ -62,7 +62,8 @@ fn accepted_for_jwks_but_not_for_peers() {
     run(async {
         let (dir, port) = (tempfile::tempdir()?, ports::reserve());
         let certificate = create(dir.path(), "issuer", &["127.0.0.1"], 4000)?;
-        let keys = r#"{"keys":[{"kty":"RSA","n":"AQAB","e":"AQAB"}]}"#;
+        let keys =
+            r#"{"keys":[{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#;
         let _nginx = Nginx::start(dir.path(), &server("issuer", port, keys), port).await?;
         let cluster = headwater_harness::cluster!().nodes(1).arg("--auth", "required");
         let cluster = cluster.arg("--jwks", &format!("https://127.0.0.1:{port}/")).arg("--jwt-issuer", "app");

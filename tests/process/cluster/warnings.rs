@@ -12,29 +12,6 @@ async fn expect_in_log(node: &Node, text: &str) -> Result<()> {
 }
 
 #[test]
-fn a_node_logs_each_way_to_a_retention_limit_of_zero() {
-    run(async {
-        let cluster = cluster!().nodes(1).start().await?;
-        let node = cluster.node(1);
-        for (name, header, limit) in [
-            ("/kept", "headwater-retain-age", "1"),
-            ("/by-age", "headwater-retain-age", "0"),
-            ("/by-size", "headwater-retain-bytes", "0"),
-            ("/by-command", "headwater-retain-bytes", "1"),
-        ] {
-            cluster.client().put(node.url(name)).header(header, limit).send().await?.expect(201)?;
-        }
-        node.command(&["retain", "/by-command", "--bytes", "0"]).await?;
-
-        for name in ["/by-age", "/by-size", "/by-command"] {
-            expect_in_log(node, &format!("--forever` stream={name:?}")).await?;
-        }
-        ensure!(node.log().matches("keeps nothing").count() == 3, "{}", node.log());
-        Ok(())
-    });
-}
-
-#[test]
 fn commands_warn_before_they_write_to_the_store_of_another_user() {
     const WARNING: &str = "belong to uid 4242";
     // Only root can give a file away. `host/cli` has a unit test that any user can run.

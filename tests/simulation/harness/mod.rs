@@ -256,7 +256,13 @@ impl Cluster {
     }
 
     fn settings(&self, config: ServeConfig) -> headwater_node_server::Settings {
-        let mut settings = headwater_node_server::compat::settings(config, &self.flags).expect("valid flags");
+        // Clients and the operator are on other machines, although the listeners name loopback.
+        let mut flags = [&self.flags[..], &["--no-admin-token"]].concat();
+        if !flags.iter().any(|flag| ["--auth", "--single"].contains(flag)) {
+            flags.push("--auth=none");
+        }
+
+        let mut settings = headwater_node_server::compat::settings(config, &flags).expect("valid flags");
         settings.secrets = self.secrets.clone();
         settings.explicit.evict_after = !self.fast_failover;
         settings.storage.wal_store = self.wal_store.map(str::to_owned);

@@ -57,6 +57,7 @@ class Cluster:
                 f"--admin={host}:{ADMIN_PORT}",
                 f"--peer={host}:{PEER_PORT}",
                 f"--admin-token-file={self.secret}",
+                "--auth=none",
                 *([f"--join={address(1)}:{PEER_PORT}"] if node > 1 else []),
                 *flags,
             )

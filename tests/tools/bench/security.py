@@ -33,6 +33,8 @@ async def start(
     testbed: Testbed, binary: Path, tokens: int, tls: int, forward: int
 ) -> Variant:
     flags = ["--routing=forward", f"--auth={'required' if tokens else 'none'}"]
+    secret = testbed.path / "secret"
+    flags += [f"--admin-token-file={secret}"] if tokens else []
     flags += await create_certificates(testbed.path) if tls else []
     nodes = await testbed.cluster(binary, 1 + forward, *flags, joining=["--slots=0"])
     headers = {}
@@ -40,8 +42,8 @@ async def start(
         if tokens:
             url = f"{nodes[0].admin}/admin/tokens"
             scope = {"prefixes": ["/"], "allow": ["create", "append"]}
-            json = {"content-type": "application/json"}
-            created = await http.post(url, json=scope, headers=json, ssl=False)
+            admin = {"content-type": "application/json", "authorization": f"Bearer {secret.read_text()}"}
+            created = await http.post(url, json=scope, headers=admin, ssl=False)
             headers["authorization"] = f"Bearer {(await created.json())['token']}"
         for number in range(STREAMS):
             await http.put(f"{nodes[0].url}/s{number}", headers=headers, ssl=False)

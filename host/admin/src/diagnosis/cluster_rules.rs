@@ -1,7 +1,6 @@
 //! Turns the nodes' reports and the metadata into the list of problems. Pure.
 
 use super::durations::{Condition, Durations};
-use super::label_rule;
 use super::node_rules::{NO_LEADER, POLICY_VIOLATED, overdue};
 use super::text::{error, nodes, roughly, streams, warning};
 use crate::policy_status::{failed_probation, policy_label};
@@ -52,6 +51,8 @@ pub struct Evidence<'a> {
     pub leader: Option<NodeId>,
     pub durations: &'a Durations,
     pub responses: &'a BTreeMap<NodeId, Response>,
+    /// Whether each node has `--auth required`. Lacks those that did not say.
+    pub requires_tokens: &'a BTreeMap<NodeId, bool>,
     pub now_ms: u64,
 }
 
@@ -97,6 +98,7 @@ pub fn problems(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
     problems.extend(broken_links(evidence));
     problems.extend(quorum_at_risk(evidence));
     problems.extend(zone_majority(evidence));
+    problems.extend(mixed_auth(evidence));
     problems.extend(reported(evidence));
     problems.extend(clock_skew(evidence));
     let stale = !evidence.is_current;
@@ -145,6 +147,22 @@ fn quorum_lost(evidence: &Evidence<'_>) -> Option<ClusterProblem> {
     }
 
     evidence.has_lost_quorum().then(|| problem(None, error("quorum_lost", message, remedy)))
+}
+
+fn mixed_auth(evidence: &Evidence<'_>) -> Option<ClusterProblem> {
+    let (secured, open): (Vec<NodeId>, Vec<NodeId>) =
+        evidence.requires_tokens.keys().copied().partition(|node| evidence.requires_tokens[node]);
+    if secured.is_empty() || open.is_empty() {
+        return None;
+    }
+
+    let message = format!(
+        "tokens are required on {}, but not on {}, where clients can read and change streams without one",
+        nodes(&secured),
+        nodes(&open)
+    );
+    let remedy = format!("restart {} with --auth required", nodes(&open));
+    Some(problem(None, error("auth_mixed", message, remedy)))
 }
 
 fn quorum_at_risk(evidence: &Evidence<'_>) -> Option<ClusterProblem> {
@@ -338,10 +356,8 @@ fn from_metadata(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
     let findings = [damaged, doubtful, no_candidate, refused, rolled_back, unfinalized].into_iter().flatten();
     // No recovery can finish without a quorum, and its remedy would mislead.
     let recoveries = stuck_recoveries(evidence).filter(|_| !evidence.has_lost_quorum());
-    let labels = sessions().filter_map(|node| Some(problem(Some(node.id), label_rule::finding(view, node)?)));
     recoveries
         .chain(set_aside_nodes(evidence))
-        .chain(labels)
         .chain(findings.map(|finding| problem(None, finding)))
         .collect()
 }

@@ -66,6 +66,7 @@ impl Case {
             leader: Some(NodeId(1)),
             durations: &self.durations,
             responses: &self.responses,
+            requires_tokens: &BTreeMap::new(),
         })
     }
 

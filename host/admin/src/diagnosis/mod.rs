@@ -4,7 +4,6 @@
 //! - `node_rules`: turns that into the findings of its report. Pure
 //! - `damage_rule`: the finding for stored data that the node could not read. Pure
 //! - `growth`: the findings for memory and for stalled background work. Pure
-//! - `label_rule`: the finding for `--label` flags that have no effect. Pure
 //! - `link_rule`: the findings for broken, slow and lossy links. Pure
 //! - `wal_store_rule`: the findings for WAL stores that the node cannot open
 //! - `notices`: the findings that other parts of the node report
@@ -20,7 +19,6 @@ mod damage_rule;
 mod durations;
 mod growth;
 pub mod history;
-mod label_rule;
 mod link_rule;
 mod node_rules;
 mod notices;
@@ -30,8 +28,8 @@ mod tenant_rules;
 mod text;
 mod wal_store_rule;
 
-pub use label_rule::shell_word;
 pub use notices::{Notices, TemporaryData};
 pub use observe::{Diagnosis, DiagnosisSources};
 pub use survey::{is_stale, survey};
 pub use tenant_rules::failing_subscriptions;
+pub use text::shell_word;

@@ -3,8 +3,6 @@
 use super::text::{error, roughly, warning};
 use headwater_node_peer::Finding;
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 /// How long a lost object is reported.
@@ -16,10 +14,8 @@ pub struct Notices {
     latest_loss: Mutex<Option<Loss>>,
     /// The key of a lost object that is not repaired yet.
     unrepaired: Mutex<Option<String>>,
-    /// The name of each secret, and what is wrong with it.
-    weak_secrets: Mutex<BTreeSet<(&'static str, &'static str)>>,
+    secondary_secret_flaw: Mutex<Option<&'static str>>,
     temporary_data: Mutex<Option<TemporaryData>>,
-    open_listener: Mutex<Option<SocketAddr>>,
 }
 
 /// Describes a data directory that has fallen back to a temporary one.
@@ -48,20 +44,14 @@ impl Notices {
         *self.unrepaired.lock() = key;
     }
 
-    /// Reports a secret that can be guessed. `name` and `reason` form a sentence, such as "the admin token" and "is
-    /// shorter than 32 characters".
-    pub fn weak_secret(&self, name: &'static str, reason: &'static str) {
-        self.weak_secrets.lock().insert((name, reason));
+    /// Reports why the secondary cluster secret can be guessed, such as "is shorter than 32 characters".
+    pub fn set_secondary_secret_flaw(&self, flaw: Option<&'static str>) {
+        *self.secondary_secret_flaw.lock() = flaw;
     }
 
     /// Reports that the data directory has fallen back to a temporary one, or that it has not.
     pub fn set_temporary_data(&self, fallback: Option<TemporaryData>) {
         *self.temporary_data.lock() = fallback;
-    }
-
-    /// Reports that the client listener is beyond loopback and requires no credentials.
-    pub fn open_listener(&self, address: SocketAddr) {
-        *self.open_listener.lock() = Some(address);
     }
 
     /// Dates a new loss, and forgets an old one.
@@ -77,21 +67,7 @@ impl Notices {
     pub(super) fn findings(&self, now: Duration) -> Vec<Finding> {
         self.sample(now);
         let loss = self.unrepaired_finding().or_else(|| self.loss_finding(now));
-        [loss, self.listener_finding(), self.secrets_finding(), self.data_finding()]
-            .into_iter()
-            .flatten()
-            .collect()
-    }
-
-    fn listener_finding(&self) -> Option<Finding> {
-        let address = (*self.open_listener.lock())?;
-        let message = format!(
-            "the client listener {address} is not on loopback and has no authentication: anyone who reaches it can \
-             read, write and delete every stream"
-        );
-        let remedy = "give the clients tokens, and restart with --auth required, unless only a trusted network or a \
-                      proxy that authenticates can reach the listener";
-        Some(warning("auth_disabled", message, remedy))
+        [loss, self.secret_finding(), self.data_finding()].into_iter().flatten().collect()
     }
 
     fn data_finding(&self) -> Option<Finding> {
@@ -124,16 +100,11 @@ impl Notices {
         Some(warning("store_loses_objects", message, remedy))
     }
 
-    /// One finding for all secrets, because those with the same code are taken to be from different nodes.
-    fn secrets_finding(&self) -> Option<Finding> {
-        let secrets = self.weak_secrets.lock();
-        if secrets.is_empty() {
-            return None;
-        }
-        let weaknesses: Vec<_> = secrets.iter().map(|(name, reason)| format!("{name} {reason}")).collect();
-        let remedy = "run `openssl rand -hex 32` in a shell, use its output instead, and restart the node. To \
-                      change the cluster secret, rotate it with --secondary-secret-file";
-        Some(warning("secret_weak", weaknesses.join("; "), remedy))
+    fn secret_finding(&self) -> Option<Finding> {
+        let flaw = (*self.secondary_secret_flaw.lock())?;
+        let remedy = "finish the rotation: once every node has the new secret as its primary one, restart each without \
+                      the secondary";
+        Some(warning("secret_weak", format!("the secondary cluster secret {flaw}"), remedy))
     }
 }
 
@@ -159,14 +130,12 @@ mod tests {
     }
 
     #[test]
-    fn weak_secrets_are_one_lasting_warning() {
+    fn a_weak_secondary_secret_is_a_lasting_warning() {
         let notices = Notices::default();
-        notices.weak_secret("the cluster secret", "is a placeholder");
-        notices.weak_secret("the admin token", "is short");
-        notices.weak_secret("the admin token", "is short");
+        notices.set_secondary_secret_flaw(Some("is short"));
 
         let [found] = <[Finding; 1]>::try_from(notices.findings(100 * HOUR)).unwrap();
         assert_eq!((found.code.as_str(), found.is_error), ("secret_weak", false));
-        assert_eq!(found.message, "the admin token is short; the cluster secret is a placeholder");
+        assert_eq!(found.message, "the secondary cluster secret is short");
     }
 }

@@ -66,15 +66,18 @@ async fn collect(state: Arc<AdminState>) -> Arc<Survey> {
     let members = metadata.present_nodes().into_iter().filter(is_known);
     let nodes: BTreeSet<NodeId> = members.chain(voters.iter().copied()).chain([state.node]).collect();
 
-    let (responses, barrier, lost) = tokio::join!(
+    let (responses, barrier, lost, auth_modes) = tokio::join!(
         biased;
         join_all(nodes.into_iter().map(|node| request(&state, node))),
         state.env.timeout(BARRIER_TIMEOUT, metadata.barrier()),
         metadata.lost_voters(),
+        state.peers.requires_tokens(),
     );
 
     let view = metadata.view();
     let responses = BTreeMap::from_iter(responses);
+    let requires_tokens =
+        auth_modes.into_iter().filter_map(|(node, mode)| Some((node, mode.ok()?))).collect();
     let is_current = matches!(barrier, Some(Ok(())));
     let mut problems = cluster_rules::problems(&Evidence {
         now_ms: state.env.now_ms(),
@@ -86,6 +89,7 @@ async fn collect(state: Arc<AdminState>) -> Arc<Survey> {
         leader: metadata.status().leader.map(|leader| leader.node),
         durations: &state.diagnosis.durations(),
         responses: &responses,
+        requires_tokens: &requires_tokens,
     });
 
     if view.quotas().next().is_some() || view.subscription_count() > 0 {

@@ -31,16 +31,15 @@ pub async fn set(
     Json(RetentionRequest { age, bytes }): Json<RetentionRequest>,
 ) -> Result<Json<Stream>, Problem> {
     let age = age.as_deref().map(parse_seconds).transpose()?;
-    if age == Some(0) {
+    if [age, bytes].contains(&Some(0)) {
         return Err(Problem::bad(
-            "retention age must be at least 1s, because 0 would keep nothing. For no limit, omit it, as \
-             `headwater retain NAME --forever` does",
+            "a retention limit must be at least 1s or 1 byte, because 0 would keep nothing. For no limit, omit \
+             it, as `headwater retain NAME --forever` does",
         ));
     }
     let stream = streams::find(&*latest_view(&state).await, &name)?.id;
     let retention = Retention { age, bytes };
     propose(&state, Command::SetRetention { stream, retention }).await?;
-    state.frontend.warn_if_nothing_is_kept(&name, retention);
     streams::current(&state, &name)
 }
 

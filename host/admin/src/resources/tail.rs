@@ -58,7 +58,7 @@ pub async fn read(
                 content_type: stream.content_type.to_string(),
                 data: STANDARD.encode(data),
                 skipped: start > from,
-                next_offset: offset::encode(&Lineage::of(&view, stream), next),
+                next_offset: offset::encode(&lineage_after_read(&state, stream), next),
                 closed,
                 page: None,
             }))
@@ -67,6 +67,12 @@ pub async fn read(
         Excerpt::Moved(owner) => Err(problem(stream, PageError::Moved(owner))),
         Excerpt::Failed(reason) => Err(problem(stream, PageError::Failed(reason))),
     }
+}
+
+/// The stream may have been opened during the read, which can start a lineage.
+fn lineage_after_read(state: &AdminState, stream: &Stream) -> Lineage {
+    let view = state.metadata.view();
+    Lineage::of(&view, view.stream(stream.id).map_or(stream, |current| current))
 }
 
 fn problem(stream: &Stream, error: PageError) -> Problem {
@@ -130,7 +136,7 @@ async fn read_page(
     };
     let page = page.map_err(|error| problem(stream, error))?;
 
-    let lineage = Lineage::of(view, stream);
+    let lineage = lineage_after_read(state, stream);
     let messages = page.messages.iter().map(|message| Message {
         offset: offset::encode(&lineage, message.start),
         size: message.size,

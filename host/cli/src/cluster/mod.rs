@@ -84,7 +84,6 @@ pub async fn run(command: ClusterCommand, env: Env) -> anyhow::Result<Exit> {
         ClusterCommand::Retain { name, age, bytes, forever, admin } => {
             let limits = RetentionRequest { age: age.map(show_duration), bytes };
             let stream = streams::retain(&client(&admin)?, &name, limits, forever).await?;
-            streams::warn_if_nothing_is_kept(&stream)?;
             summary::print(&stream, admin.json(), summary::stream)?;
         }
         ClusterCommand::Trim { name, before, older_than, keep, admin } => {

@@ -1,12 +1,10 @@
 //! Admin operations on streams.
 
 use crate::client::{AdminClient, decode};
-use crate::output::format::shell_word;
 use crate::paths;
 use headwater_node_api::retention::{RetentionRequest, TrimRequest};
 use headwater_node_api::streams::Stream;
 use headwater_node_api::transfers::{StreamQuery, TransferRequest};
-use headwater_node_api::values::duration;
 use serde_json::{Value, json};
 
 pub async fn get(client: &AdminClient, name: &str) -> anyhow::Result<Value> {
@@ -49,20 +47,6 @@ pub async fn retain(
         );
     }
     Ok(changed)
-}
-
-/// Warns if a stream has a retention limit of 0, which other systems take for no limit.
-pub fn warn_if_nothing_is_kept(stream: &Value) -> anyhow::Result<()> {
-    let Stream { name, retention, .. } = decode(stream)?;
-    let age = retention.age.as_deref().and_then(|age| duration(age).ok());
-    if retention.bytes == Some(0) || age.is_some_and(|age| age.is_zero()) {
-        note!(
-            "warning: a limit of 0 keeps nothing: all data is trimmed within seconds, and does not return. For no \
-             limit, run `headwater retain {} --forever`",
-            shell_word(&paths::display(&name))
-        );
-    }
-    Ok(())
 }
 
 pub async fn trim(client: &AdminClient, name: &str, request: &TrimRequest) -> anyhow::Result<Value> {

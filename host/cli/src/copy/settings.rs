@@ -12,6 +12,9 @@ use std::time::Duration;
 
 /// How far a server's clock may be ahead of this machine's.
 const CLOCK_SKEW_MS: u64 = 10_000;
+/// Before cluster version 22, a copy gets the defaults of its prefix.
+const DEFAULTS_HINT: &str =
+    "if a default caused this, finalize the destination's upgrade or lift the default";
 
 pub struct Settings {
     pub source: Metadata,
@@ -38,10 +41,24 @@ impl Settings {
             describe_expiry(&source.expiry),
             describe_expiry(&copy.expiry)
         );
+        ensure!(
+            !may_expire_earlier(&copy.expiry, &source.expiry),
+            "the destination keeps less than the source: it has {}, but the source has {}; {DEFAULTS_HINT}, and \
+             then {REMEDY}",
+            describe_expiry(&copy.expiry),
+            describe_expiry(&source.expiry)
+        );
+        ensure!(
+            !retains_less(copy.retention, source.retention),
+            "the destination keeps less than the source: it has {}, but the source has {}; {DEFAULTS_HINT}, and \
+             then change its limits with `headwater retain`",
+            describe_retention(copy.retention),
+            describe_retention(source.retention)
+        );
         Ok(())
     }
 
-    /// What the copy has in place of the source's settings. A server can impose these, so they are not errors.
+    /// What the copy has in place of the source's settings. These lose no data, so they are not errors.
     pub fn differences(&self) -> Vec<String> {
         let Settings { source, copy } = self;
         let mut differences = Vec::new();
@@ -88,6 +105,22 @@ fn same_expiry(a: &Expiry, b: &Expiry) -> bool {
     }
 }
 
+/// A TTL and a fixed time cannot be compared, so either may come first.
+fn may_expire_earlier(copy: &Expiry, source: &Expiry) -> bool {
+    match (copy, source) {
+        (Expiry::Never, _) => false,
+        (Expiry::Ttl(copy), Expiry::Ttl(source)) => copy < source,
+        (Expiry::At(copy), Expiry::At(source)) => time::parse(copy) < time::parse(source),
+        _ => true,
+    }
+}
+
+fn retains_less(copy: Retention, source: Retention) -> bool {
+    let is_lower =
+        |copy: Option<u64>, source: Option<u64>| copy.unwrap_or(u64::MAX) < source.unwrap_or(u64::MAX);
+    is_lower(copy.age, source.age) || is_lower(copy.bytes, source.bytes)
+}
+
 fn describe_expiry(expiry: &Expiry) -> String {
     match expiry {
         Expiry::Ttl(seconds) => format!("a TTL of {seconds} s"),
@@ -102,5 +135,26 @@ fn describe_retention(retention: Retention) -> String {
         (Some(age), None) => format!("a retention limit of {age} s"),
         (None, Some(bytes)) => format!("a retention limit of {bytes} bytes"),
         (Some(age), Some(bytes)) => format!("retention limits of {age} s and {bytes} bytes"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_must_not_expire_before_its_source() {
+        let at = |year: u32| Expiry::At(format!("{year}-01-01T00:00:00Z"));
+        for (copy, source, expected) in [
+            (Expiry::Never, Expiry::Ttl(1), false),
+            (Expiry::Ttl(2), Expiry::Ttl(2), false),
+            (at(2031), at(2030), false),
+            (Expiry::Ttl(1), Expiry::Ttl(2), true),
+            (Expiry::Ttl(1), Expiry::Never, true),
+            (Expiry::Ttl(1), at(2030), true),
+            (at(2030), at(2031), true),
+        ] {
+            assert_eq!(may_expire_earlier(&copy, &source), expected, "{copy:?} {source:?}");
+        }
     }
 }

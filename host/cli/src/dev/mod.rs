@@ -54,10 +54,10 @@ pub struct DevArgs {
     #[arg(long, env = "HEADWATER_MEMORY_LIMIT", value_name = "SIZE", default_value = "auto")]
     memory_limit: MemoryLimit,
     /// Use TLS on all listeners, with a CA and certificate that are created in DIR/tls.
-    #[arg(long, env = "HEADWATER_DEV_TLS", value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "HEADWATER_DEV_TLS", value_parser = headwater_node_server::input::switch)]
     tls: bool,
     /// Label the nodes, and append about 35 small messages a second to 60 streams of three tenants.
-    #[arg(long, env = "HEADWATER_DEV_DEMO", value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "HEADWATER_DEV_DEMO", value_parser = headwater_node_server::input::switch)]
     demo: bool,
     /// Also accept the pages of this origin, and requests for its host name, such as https://app.example. Can be
     /// repeated. By default, the nodes accept only loopback origins and host names. `*` accepts all.
@@ -109,7 +109,7 @@ pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
     let flags = if serve.is_empty() { "" } else { " and the same flags after `--`" };
     let policy = args.policy.to_args()?;
     let origins: Vec<_> = args.cors_origin.iter().map(|origin| format!("--cors-origin={origin}")).collect();
-    let serve = [vec!["--loopback-only".to_owned()], origins, policy, serve].concat();
+    let serve = [vec!["--no-admin-token".to_owned()], origins, policy, serve].concat();
     let mut cluster = cluster.slots(slots).memory_limit(memory_limit).serve_args(serve).start()?;
 
     let result = tokio::select! {

@@ -353,16 +353,13 @@ async fn check_ports(env: &Env, nodes: &[LocalNode]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Creates the store directory and cluster secret if needed. Returns the absolute path of `dir`.
+/// Creates `dir` and the cluster secret if needed. Returns the absolute path of `dir`.
 fn prepare_dir(env: &Env, dir: &Path) -> anyhow::Result<PathBuf> {
     let dir = std::path::absolute(dir).with_context(|| format!("cannot resolve {}", dir.display()))?;
     if dir.to_str().is_none() {
         bail!("{} cannot be used in a store URL: the path is not valid UTF-8", dir.display());
     }
-    let create = |path: &Path| {
-        env.disk.create_dir_all(path).with_context(|| format!("cannot create {}", path.display()))
-    };
-    create(&dir.join("store"))?;
+    env.disk.create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
     let secret = dir.join("secret");
     if env.disk.read(&secret).is_err() {
         let random = format!("{:032x}{:032x}\n", env.entropy.u128(), env.entropy.u128());

@@ -2,6 +2,8 @@
 
 mod target;
 
+pub use self::target::read_settings;
+
 use self::target::Target;
 use crate::credentials::CaArgs;
 use crate::output::out;

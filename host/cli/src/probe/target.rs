@@ -13,8 +13,8 @@ use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-/// The ids of the flags of `serve` that decide how to reach its client listener.
-const LISTENER_FLAGS: [&str; 4] = ["listen", "node_id", "single", "tls_cert"];
+/// The ids of the flags of `serve` that decide how to reach it.
+const RELEVANT_FLAGS: [&str; 5] = ["data", "listen", "node_id", "single", "tls_cert"];
 
 /// A client listener.
 pub enum Target {
@@ -63,7 +63,8 @@ impl fmt::Display for Target {
     }
 }
 
-fn read_settings(env: &Env, config: Option<&Path>) -> Result<ArgMatches> {
+/// What the variables and a configuration file say about the node on this machine.
+pub fn read_settings(env: &Env, config: Option<&Path>) -> Result<ArgMatches> {
     let serve = ServeCommand::augment_args(Command::new("serve")).mut_args(make_optional);
     let mut arguments = vec![OsString::from("serve")];
     if let Some(config) = config {
@@ -78,7 +79,7 @@ fn read_settings(env: &Env, config: Option<&Path>) -> Result<ArgMatches> {
 /// The node's command line, which this process cannot see, may complete or override any setting.
 fn make_optional(flag: Arg) -> Arg {
     let flag = flag.required(false).requires(Resettable::Reset);
-    if LISTENER_FLAGS.contains(&flag.get_id().as_str()) { flag } else { flag.env(None) }
+    if RELEVANT_FLAGS.contains(&flag.get_id().as_str()) { flag } else { flag.env(None) }
 }
 
 fn parse(serve: &Command, arguments: &[OsString]) -> Result<ArgMatches> {

@@ -2,7 +2,7 @@
 
 use super::store::{open_source, persistent_url};
 use crate::confirm::confirm;
-use crate::nesting::data_directory_warning;
+use crate::nesting::{data_directory_warning, spare_store};
 use crate::output::format::sanitize;
 use crate::output::{out, print_json};
 use crate::{helm, store_owner};
@@ -19,10 +19,10 @@ use std::path::PathBuf;
 #[derive(Args)]
 pub struct RestoreArgs {
     /// Store of the lost cluster, or a backup. It becomes the store of the restored cluster.
-    #[arg(long, env = "HEADWATER_STORE", value_name = "URL")]
+    #[arg(long, env = "HEADWATER_STORE", hide_env_values = true, value_name = "URL")]
     store: String,
     /// The cluster's WAL store, if this machine reaches it under a different URL than the nodes did.
-    #[arg(long, env = "HEADWATER_WAL_STORE", value_name = "URL")]
+    #[arg(long, env = "HEADWATER_WAL_STORE", hide_env_values = true, value_name = "URL")]
     wal_store: Option<String>,
     /// Empty data directory for the first node.
     #[arg(long, env = "HEADWATER_DATA", value_name = "DIR")]
@@ -42,8 +42,8 @@ pub struct RestoreArgs {
     /// lists the streams that were open.
     #[arg(long)]
     allow_missing_wals: bool,
-    /// The cluster went on after this store was copied. Offsets that it issued later get 410 instead of being
-    /// issued again for other data.
+    /// The cluster went on after this store was copied. Leaves its WAL store alone, and accepts a copy whose WALs and
+    /// metadata end at different times.
     #[arg(long)]
     older_copy: bool,
     /// Do not ask for confirmation.
@@ -59,6 +59,12 @@ pub struct RestoreArgs {
 
 /// Runs the restore.
 pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
+    let nested_store = data_directory_warning(&persistent_url(&args.store)?, &args.data);
+    let result = restore(args, nested_store.as_deref(), env).await;
+    result.map_err(|error| spare_store(error, nested_store))
+}
+
+async fn restore(args: RestoreArgs, nested_store: Option<&str>, env: Env) -> anyhow::Result<Exit> {
     let secret = args.cluster_secret_file.as_deref().map(|file| secret::read(&env, file)).transpose()?;
     let secret = secret.or(secret::Variables::read().cluster);
     let node = NodeId(args.node_id);
@@ -69,14 +75,17 @@ pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
     let reporter = Reporter::new(&stores.main, |step| note!("{step}"));
     let progress = |step: &str| reporter.step(step);
     let url = persistent_url(&args.store)?;
-    for warning in
-        [data_directory_warning(&url, &args.data), store_owner::warning(&url)].into_iter().flatten()
-    {
+    for warning in nested_store.into_iter().chain(store_owner::warning(&url).as_deref()) {
         note!("warning: {warning}");
     }
 
     let plan = Restore::plan(args.peer_tls.connector(&env)?, stores, options, &progress);
     let mut restore = reporter.during(Box::pin(plan)).await.map_err(helm::explain_plan_error)?;
+    anyhow::ensure!(
+        nested_store.is_none() || !restore.is_from_backup(),
+        "cannot restore: the backup would become a store inside the data directory; set --data to a directory that \
+         does not contain it"
+    );
     if helm::is_in_chart() {
         helm::check_all_stopped(&restore).await?;
     }
@@ -100,14 +109,10 @@ pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
             note!("warning: {warning}");
         }
         say(&format!(
-            "Restoring seals the WAL store {}, and stops any node that still uses it.",
+            "Restoring seals the WAL store {}, and stops any node that still uses it. If this store is a copy, \
+             add --older-copy.",
             sanitize(&url)
         ));
-    }
-    if !args.older_copy && !restore.is_from_backup() && loss.causes.is_empty() {
-        say(
-            "If this store is a copy, and the cluster went on afterwards, add --older-copy so that no offset is reused.",
-        );
     }
     describe_loss(&loss, &Loss::default(), &say);
 

@@ -14,13 +14,13 @@ use std::time::{Duration, UNIX_EPOCH};
 #[derive(Args, Clone, Debug)]
 pub struct VerifyArgs {
     /// A cluster's store or a backup: file:///path, or an s3://, az://, gs:// or postgres:// URL.
-    #[arg(long, env = "HEADWATER_STORE", value_name = "URL", value_parser = store::persistent_url)]
+    #[arg(long, env = "HEADWATER_STORE", hide_env_values = true, value_name = "URL", value_parser = store::persistent_url)]
     store: String,
     /// The cluster's WAL store, if this machine reaches it under a different URL than the nodes do.
-    #[arg(long, env = "HEADWATER_WAL_STORE", value_name = "URL")]
+    #[arg(long, env = "HEADWATER_WAL_STORE", hide_env_values = true, value_name = "URL")]
     wal_store: Option<String>,
     /// Print JSON.
-    #[arg(long, env = "HEADWATER_JSON", value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "HEADWATER_JSON", value_parser = headwater_node_server::input::switch)]
     json: bool,
 }
 

@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use toml::de::{DeTable, DeValue};
 
 /// Flags that control the invocation and are not settings.
-const COMMAND_LINE_ONLY: [&str; 4] = ["config", "dump-config", "exit-with-stdin", "loopback-only"];
+const COMMAND_LINE_ONLY: [&str; 4] = ["config", "dump-config", "exit-with-stdin", "no-admin-token"];
 /// The keys of `--dump-config` that differ from their flags.
 const ALIASES: [(&str, &str); 2] = [("node", "node-id"), ("labels", "label")];
 
@@ -196,6 +196,10 @@ fn check(arg: &Arg, value: &str) -> Result<()> {
     let Err(error) = Command::new("check").arg(alone).try_get_matches_from(["check", "--", value]) else {
         return Ok(());
     };
+    if let Some(error) = secrets::store_error(&error) {
+        bail!("{error}");
+    }
+
     let cause = match (error.source(), error.get(ContextKind::ValidValue)) {
         (Some(cause), _) => format!(": {cause}"),
         (None, Some(valid)) if !valid.to_string().is_empty() => format!(": expected one of {valid}"),

@@ -1,6 +1,7 @@
 //! Chooses the data directory of `--single`, and says what to do about one that cannot be written.
 
 use anyhow::anyhow;
+use headwater_env::Env;
 use headwater_node_server::{DirError, NodeError, Settings, TemporaryData};
 use rustix::fs::{Access, access};
 use std::io::ErrorKind;
@@ -11,6 +12,13 @@ const NAME: &str = "headwater-data";
 /// The working directory of our image is writable. In other images, a user can often write only to `/tmp`.
 pub fn default() -> PathBuf {
     if obstacle().is_some() { std::env::temp_dir().join(NAME) } else { PathBuf::from(NAME) }
+}
+
+/// The data directory of a node that has the variables and the working directory of this process.
+pub fn of_local_node(env: &Env) -> Option<PathBuf> {
+    let config = std::env::var_os("HEADWATER_CONFIG").map(PathBuf::from);
+    let settings = crate::probe::read_settings(env, config.as_deref()).ok()?;
+    Some(settings.get_one("data").cloned().unwrap_or_else(default))
 }
 
 /// Why the default cannot be in the working directory.

@@ -2,15 +2,16 @@
 
 pub mod arguments;
 pub mod config_file;
-mod data_directory;
+pub mod data_directory;
 pub mod log_format;
 
 use crate::output::out;
 use crate::shutdown::{handle_signals, stdin_closed};
-use crate::{logging, store_owner, variables};
+use crate::{logging, nesting, store_owner, variables};
 use clap::Args;
 use headwater_env::Env;
 use headwater_node_api::Exit;
+use headwater_node_server::config::ConfigError;
 use headwater_node_server::{Settings, secret};
 use std::path::PathBuf;
 
@@ -29,8 +30,10 @@ pub async fn run(ServeCommand { mut settings, config: _ }: ServeCommand, env: En
     settings.secrets = secret::Variables::read();
     settings.temporary_data = data_directory::fallback(&settings);
     settings.check().inspect_err(|_| variables::print(&variables::all()))?;
+    check_new_stores(&settings)?;
     if settings.process.dump_config {
         variables::print(&variables::all());
+        settings.check_secret_values(&env)?;
         out!("{:#}", settings.dump(&env)?);
         return Ok(Exit::Done);
     }
@@ -54,8 +57,26 @@ pub async fn run(ServeCommand { mut settings, config: _ }: ServeCommand, env: En
     });
     let data = settings.node.data.clone();
     let fallback = settings.temporary_data.clone();
+    let nested_store = nested_store_warning(&settings);
     let result = headwater_node_server::run(settings, env, None, stop).await;
-    result.map_err(|error| data_directory::explain(error, &data, fallback))
+    result
+        .map_err(|error| nesting::spare_store(data_directory::explain(error, &data, fallback), nested_store))
+}
+
+/// The flag and the URL of each store.
+fn stores(settings: &Settings) -> impl Iterator<Item = (&'static str, &str)> {
+    let wal_store = settings.storage.wal_store.as_deref().map(|url| ("--wal-store", url));
+    std::iter::once(("--store", settings.storage.store.as_str())).chain(wal_store)
+}
+
+fn check_new_stores(settings: &Settings) -> Result<(), ConfigError> {
+    let is_single = settings.mode().is_container();
+    stores(settings)
+        .try_for_each(|(flag, url)| nesting::check_new_store(flag, url, &settings.node.data, is_single))
+}
+
+fn nested_store_warning(settings: &Settings) -> Option<String> {
+    stores(settings).find_map(|(_, url)| nesting::data_directory_warning(url, &settings.node.data))
 }
 
 fn log_variables() {
@@ -75,14 +96,13 @@ fn log_data_directory(settings: &Settings) {
     if let Some(fallback) = &settings.temporary_data {
         tracing::warn!("{}; {}", fallback.message, fallback.remedy);
     }
-    if let Some(warning) = crate::nesting::data_directory_warning(&settings.storage.store, data) {
+    if let Some(warning) = nested_store_warning(settings) {
         tracing::warn!("{warning}");
     }
 }
 
 fn log_store_owners(settings: &Settings) {
-    let urls = std::iter::once(&settings.storage.store).chain(&settings.storage.wal_store);
-    for warning in urls.filter_map(|url| store_owner::warning(url)) {
+    for warning in stores(settings).filter_map(|(_, url)| store_owner::warning(url)) {
         tracing::warn!("{warning}");
     }
 }

@@ -33,6 +33,7 @@ pub async fn append_lines(
     close: bool,
     reason: Option<CloseReason>,
 ) -> Result<ExitCode> {
+    let stream = stream.pinned();
     let input = open(file).await?;
     let mut handled = STOP_SIGNALS.to_vec();
     handled.retain(|&signal| !signals::is_ignored(signal));
@@ -83,7 +84,7 @@ async fn stop_deadline(env: &Env, stop: &Stop, cutoff: &CancellationToken) {
     env.clock.sleep(STOP_TIMEOUT).await;
 }
 
-/// Keeps a stream with a close timer open. Errors are left to the next append, which gets them too.
+/// Pins the stream, and keeps it open if it has a close timer. Errors are left to the next append, which gets them too.
 async fn renew_timer(env: Env, stream: Stream) {
     if let Ok(metadata) = retry_outages(&env, || stream.head()).await
         && let Some(seconds) = metadata.close_after

@@ -144,20 +144,21 @@ pub enum StreamCommand {
         /// Stream name, or its full URL.
         name: String,
         /// Print JSON.
-        #[arg(long, env = "HEADWATER_JSON", value_parser = clap::builder::FalseyValueParser::new())]
+        #[arg(long, env = "HEADWATER_JSON", value_parser = headwater_node_server::input::switch)]
         json: bool,
         #[command(flatten)]
         node: UrlArgs,
     },
     /// List streams by name, through the admin API or with a stream token.
     Ls(ListArgs),
-    /// Delete a stream and its data, or all streams below a prefix.
+    /// Delete a stream and its data, or all streams and subscriptions below a prefix.
     Delete {
         /// Stream name, or its full URL.
         #[arg(required_unless_present = "prefix")]
         name: Option<String>,
-        /// Delete every stream below this path, such as /rooms/7/, after showing their number and asking. Needs
-        /// a token with `list` and `delete`, or a node with --allow-listing. Repeat it to resume.
+        /// Delete every stream and subscription below this path, such as /rooms/7/, after showing their number and
+        /// asking. Needs a node with --allow-listing, or a token with `list`, `delete` and, if there are
+        /// subscriptions, `subscribe`. Repeat it to resume.
         #[arg(long, value_name = "PATH", conflicts_with = "name")]
         prefix: Option<String>,
         /// With --prefix, do not ask for confirmation.

@@ -1,7 +1,7 @@
 //! `headwater delete --prefix`.
 //!
 //! It lists and deletes through one listener, so it cannot count the streams of one cluster and delete those of
-//! another. Only the streams that were counted are deleted.
+//! another. Only the streams and subscriptions that were counted are deleted.
 
 use super::args::UrlArgs;
 use super::connect::connect;
@@ -34,22 +34,37 @@ pub async fn run(
     let prefix = parse(prefix, is_confirmed).map_err(ConfigError)?;
     let client = connect(env, url, &node.credentials)?;
     let names = list(&client, &prefix).await.context("cannot list the streams to delete")?;
+    let subscriptions =
+        client.subscription_paths(&prefix).await.context("cannot list the subscriptions to delete")?;
+
     if names.is_empty() {
         note!("no streams below {prefix} at {url}");
     } else {
-        announce(&names, &prefix, url);
-        if !is_confirmed {
-            confirm(env, "delete").await?;
-        }
-        delete(env, &client, names).await?;
+        announce(&names, "stream", &format!("below {prefix} at {url}, with all data"));
+    }
+    if !subscriptions.is_empty() {
+        announce(&subscriptions, "subscription", &format!("of {prefix}"));
+    }
+    let has_work = !names.is_empty() || !subscriptions.is_empty();
+    if has_work && !is_confirmed {
+        confirm(env, "delete").await?;
+    }
+
+    // Subscriptions go first, so that the prefix never looks free while one would follow its next user.
+    if !subscriptions.is_empty() {
+        let deleted = delete(env, &client, subscriptions, "subscription").await;
+        deleted.context("cannot delete the subscriptions, so no stream was deleted")?;
+    }
+    if !names.is_empty() {
+        delete(env, &client, names, "stream").await?;
         note!("Deleted data stays in the stores for a while. To erase it now, run `headwater purge --wait`.");
     }
     leftovers::report(env, &prefix, url, &node.credentials.ca, admin).await;
     Ok(())
 }
 
-fn announce(names: &[String], prefix: &str, url: &str) {
-    note!("Deleting {} below {prefix} at {url}, with all data:", plural(names.len() as u64, "stream"));
+fn announce(names: &[String], noun: &str, place: &str) {
+    note!("Deleting {} {place}:", plural(names.len() as u64, noun));
     names.iter().take(EXAMPLES).for_each(|name| note!("  {}", paths::display(name)));
     if names.len() > EXAMPLES {
         note!("  and {} more", names.len() - EXAMPLES);
@@ -91,8 +106,9 @@ async fn list(client: &Client, prefix: &str) -> Result<Vec<String>> {
     }
 }
 
-async fn delete(env: &Env, client: &Client, names: Vec<String>) -> Result<()> {
-    let total = plural(names.len() as u64, "stream");
+/// Sends a `DELETE` to each path.
+async fn delete(env: &Env, client: &Client, names: Vec<String>, noun: &str) -> Result<()> {
+    let total = plural(names.len() as u64, noun);
     let deletes = stream::iter(names).map(|name| async move { client.stream_at(name).delete().await });
     let mut results = deletes.buffer_unordered(CONCURRENCY);
     let mut deleted = 0;

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use clap::Args;
 use headwater_env::Env;
 use headwater_node_api::defaults::DefaultsList;
-use headwater_node_api::subscriptions::Subscription;
 use headwater_node_api::tenants::QuotaList;
 use headwater_node_api::tokens::TokenList;
 use http::{Method, StatusCode};
@@ -25,7 +24,7 @@ const NAMED: usize = 20;
 /// The admin API to ask.
 #[derive(Args, Clone, Debug)]
 pub struct LeftoverArgs {
-    /// With --prefix, the admin API that lists the tokens, subscriptions, defaults and quotas left under it.
+    /// With --prefix, the admin API that lists the tokens, defaults and quotas left under it.
     /// Defaults to `http://127.0.0.1:4537` if --url has its default.
     #[arg(long, env = "HEADWATER_ADMIN_URL", value_name = "URL")]
     admin: Option<String>,
@@ -41,7 +40,7 @@ pub async fn report(env: &Env, prefix: &str, node_url: &str, ca: &CaArgs, args: 
     let Some(url) = args.admin.or(default) else {
         let stream = own_stream(prefix).map(|name| format!(", as does any stream {}", paths::display(name)));
         return note!(
-            "Any tokens, subscriptions, defaults and quotas remain{}. To list them, add --admin URL.",
+            "Any tokens, defaults and quotas remain{}. To list them, add --admin URL.",
             stream.unwrap_or_default()
         );
     };
@@ -77,14 +76,6 @@ async fn find(client: &AdminClient, prefix: &str) -> Result<Vec<String>> {
             format!("{}{name} for {}", token.id, token.prefixes.join(" "))
         });
         lines.extend(section("token", "`headwater token revoke ID`", tokens.collect()));
-    }
-
-    if let Some(subscriptions) =
-        lister.get::<Vec<Subscription>>("subscriptions", "/admin/subscriptions").await?
-    {
-        let paths = subscriptions.into_iter().filter(|it| is_under(&it.root));
-        let paths = paths.map(|it| format!("{}__ds/subscriptions/{}", it.root, it.id));
-        lines.extend(section("subscription", "a DELETE request", paths.collect()));
     }
 
     if let Some(DefaultsList { defaults }) = lister.get("defaults", "/admin/defaults").await? {
@@ -149,14 +140,12 @@ mod tests {
         let serve = async {
             server.respond("404 X", "").await;
             server.respond("403 X", "").await;
-            server.respond("401 X", "").await;
             server.respond_json(&json!({ "defaults": defaults })).await;
             server.respond("404 X", "").await
         };
         let (lines, _) = tokio::join!(find(&client, "/a/"), serve);
         let heading = "  2 defaults, to remove with `headwater defaults remove PREFIX`:";
-        let unseen =
-            "  could not look for tokens, subscriptions: pass the admin token with --admin-token-file FILE";
+        let unseen = "  could not look for tokens: pass the admin token with --admin-token-file FILE";
         assert_eq!(lines.unwrap(), [heading, "    /a", "    /a/b/", unseen]);
     }
 

@@ -1,14 +1,17 @@
 //! `headwater defaults set`, `list` and `remove`.
 
+use super::limit::{self, Kept, Limit};
 use crate::address::stream_path;
-use crate::client::{AdminFlags, decode};
+use crate::client::{AdminClient, AdminFlags, decode};
 use crate::output::format::{byte_size, cell};
 use crate::output::{print_json, print_table};
 use clap::{ArgGroup, Args, Subcommand};
 use headwater_env::Env;
+use headwater_metadata::canonical_name;
 use headwater_node_api::Exit;
 use headwater_node_api::defaults::{Defaults, DefaultsList, DefaultsRequest, PrefixQuery};
-use headwater_node_api::values::{duration, size};
+use headwater_node_api::values::duration;
+use serde_json::Value;
 
 const PATH: &str = "/admin/defaults";
 
@@ -22,7 +25,7 @@ pub struct DefaultsArgs {
 
 #[derive(Subcommand)]
 enum DefaultsCommand {
-    /// Replace the defaults of a prefix. Existing streams do not change.
+    /// Set defaults of a prefix. Omitted ones are unchanged, and `none` lifts one. Existing streams do not change.
     ///
     /// A new stream gets the defaults of its longest prefix, unless its request has settings of its own.
     Set(SetArgs),
@@ -43,23 +46,26 @@ struct SetArgs {
     #[arg(value_parser = stream_path)]
     prefix: String,
     /// Delete a stream after it has been idle for this long, for example 30d.
-    #[arg(long, value_name = "TIME", group = "settings")]
-    ttl: Option<String>,
+    #[arg(long, value_name = "TIME", group = "settings", value_parser = limit::time)]
+    ttl: Option<Limit<String>>,
     /// Maximum age of retained data, for example 7d.
-    #[arg(long, value_name = "TIME", group = "settings")]
-    retain_age: Option<String>,
+    #[arg(long, value_name = "TIME", group = "settings", value_parser = limit::time)]
+    retain_age: Option<Limit<String>>,
     /// Maximum size of each stream's retained data, for example 1GiB.
-    #[arg(long, value_name = "SIZE", group = "settings", value_parser = size)]
-    retain_bytes: Option<u64>,
+    #[arg(long, value_name = "SIZE", group = "settings", value_parser = limit::size)]
+    retain_bytes: Option<Limit<u64>>,
     /// Place and open a stream when it is created, so that its first append is quicker. For streams that are written
     /// at once. Requires cluster version 19.
     #[arg(long, group = "settings")]
     open_on_create: bool,
+    /// Lift --open-on-create.
+    #[arg(long, group = "settings", conflicts_with = "open_on_create")]
+    no_open_on_create: bool,
     /// Close a stream as abandoned after this long without an append or a renewal, for example 30s. Its data stays.
     /// Requires cluster version 20.
-    #[arg(long, value_name = "TIME", group = "settings")]
-    close_after: Option<String>,
-    /// Exempt the prefix from the defaults of shorter prefixes.
+    #[arg(long, value_name = "TIME", group = "settings", value_parser = limit::time)]
+    close_after: Option<Limit<String>>,
+    /// Lift the TTL, the retention limits and the close timer. Those of shorter prefixes do not apply either.
     #[arg(long, group = "settings", conflicts_with_all = ["ttl", "retain_age", "retain_bytes", "close_after"])]
     forever: bool,
 }
@@ -67,19 +73,8 @@ struct SetArgs {
 pub async fn run(DefaultsArgs { command, admin }: DefaultsArgs, env: Env) -> anyhow::Result<Exit> {
     let client = admin.client(env)?;
     let (body, shown) = match command {
-        DefaultsCommand::Set(SetArgs {
-            prefix,
-            ttl,
-            retain_age,
-            retain_bytes,
-            open_on_create,
-            close_after,
-            forever: _,
-        }) => {
-            let request =
-                DefaultsRequest { prefix, ttl, retain_age, retain_bytes, open_on_create, close_after };
-            let body = client.submit(PATH, &request).await?;
-            note!("set the defaults for new streams; existing streams are unchanged");
+        DefaultsCommand::Set(args) => {
+            let body = set(&client, args).await?;
             let shown = vec![decode::<Defaults>(&body)?];
             (body, shown)
         }
@@ -106,13 +101,49 @@ pub async fn run(DefaultsArgs { command, admin }: DefaultsArgs, env: Env) -> any
     Ok(Exit::Done)
 }
 
+async fn set(client: &AdminClient, args: SetArgs) -> anyhow::Result<Value> {
+    let all: DefaultsList = decode(&client.get(PATH).await?)?;
+    let prefix = canonical_name(&args.prefix).into_owned();
+    let current = all.defaults.iter().find(|defaults| defaults.prefix == prefix);
+    let limits = current.filter(|_| !args.forever);
+
+    let mut kept = Kept::default();
+    let mut request = DefaultsRequest {
+        prefix: args.prefix,
+        ttl: kept.merge("--ttl", args.ttl, limits.and_then(|it| readable(&it.ttl))),
+        retain_age: kept.merge(
+            "--retain-age",
+            args.retain_age,
+            limits.and_then(|it| readable(&it.retain_age)),
+        ),
+        retain_bytes: kept.merge("--retain-bytes", args.retain_bytes, limits.and_then(|it| it.retain_bytes)),
+        close_after: kept.merge(
+            "--close-after",
+            args.close_after,
+            limits.and_then(|it| readable(&it.close_after)),
+        ),
+        open_on_create: args.open_on_create,
+    };
+    if !args.open_on_create && !args.no_open_on_create && current.is_some_and(|it| it.open_on_create) {
+        request.open_on_create = true;
+        kept.add("--open-on-create".to_owned());
+    }
+
+    let body = client.submit(PATH, &request).await?;
+    note!("set the defaults for new streams; existing streams are unchanged");
+    kept.print();
+    Ok(body)
+}
+
+/// The same time in larger units. The API's largest is the minute.
+fn readable(time: &Option<String>) -> Option<String> {
+    let text = time.as_ref()?;
+    Some(duration(text).map_or_else(|_| text.clone(), |time| humantime::format_duration(time).to_string()))
+}
+
 fn row(defaults: &Defaults) -> Vec<String> {
     let Defaults { prefix, ttl, retain_age, retain_bytes, open_on_create, close_after } = defaults;
-    // The API's largest unit is the minute.
-    let time = |text: &Option<String>| match text.as_deref().map(duration) {
-        Some(Ok(time)) => humantime::format_duration(time).to_string(),
-        _ => cell(text),
-    };
+    let time = |text: &Option<String>| cell(readable(text));
     vec![
         cell(prefix),
         time(ttl),

@@ -2,6 +2,7 @@
 
 pub mod defaults;
 pub mod erasure;
+mod limit;
 pub mod purge;
 pub mod quota;
 pub mod usage;

@@ -22,7 +22,8 @@ const BLOCKED_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Args, Clone, Debug)]
 pub struct PurgeArgs {
-    /// Show progress until the data is gone. Exits with 1 if the same cause holds the purge up for 30 seconds.
+    /// Show progress until the data is gone. Exits with 1 if the same cause holds the purge up for 30 seconds,
+    /// or if a bucket with versioning may keep the data.
     #[arg(long)]
     wait: bool,
     #[command(flatten)]
@@ -38,7 +39,6 @@ pub async fn run(PurgeArgs { wait, admin }: PurgeArgs, env: Env) -> anyhow::Resu
     );
     let body = if wait { wait_until_done(&client, &env, body?).await? } else { body? };
     let purge: Purge = decode(&body)?;
-    purge.warnings.iter().for_each(|warning| note!("warning: {}", sanitize(warning)));
     match purge.step {
         _ if admin.json() => print_json(&body),
         PurgeStep::Done if !purge.warnings.is_empty() => {
@@ -49,6 +49,12 @@ pub async fn run(PurgeArgs { wait, admin }: PurgeArgs, env: Env) -> anyhow::Resu
             purge.blockers.iter().for_each(|blocker| note!("blocked: {}", sanitize(blocker)));
             out!("purge started; `headwater purge --wait` returns when the data is gone");
         }
+    }
+
+    let remainder = sanitize(&purge.warnings.join("; "));
+    if !remainder.is_empty() {
+        ensure!(!wait, "the purge is not complete: {remainder}");
+        note!("warning: {remainder}");
     }
     Ok(Exit::Done)
 }

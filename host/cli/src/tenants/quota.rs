@@ -1,14 +1,16 @@
 //! `headwater quota set`, `list` and `remove`.
 
+use super::limit::{self, Kept, Limit};
 use crate::address::stream_path;
-use crate::client::{AdminFlags, decode};
+use crate::client::{AdminClient, AdminFlags, decode};
 use crate::output::format::{byte_size, cell};
 use crate::output::{print_json, print_table};
 use clap::{ArgGroup, Args, Subcommand};
 use headwater_env::Env;
+use headwater_metadata::canonical_name;
 use headwater_node_api::Exit;
-use headwater_node_api::tenants::{Quota, QuotaList, QuotaQuery, QuotaRequest};
-use headwater_node_api::values::size;
+use headwater_node_api::tenants::{Quota, QuotaList, QuotaQuery, QuotaRequest, without_slash};
+use serde_json::Value;
 
 const PATH: &str = "/admin/quotas";
 
@@ -22,7 +24,7 @@ pub struct QuotaArgs {
 
 #[derive(Subcommand)]
 enum QuotaCommand {
-    /// Replace a quota. Limits that you omit are unlimited. Existing data is never dropped.
+    /// Set limits of a quota. Omitted ones are unchanged, and `none` lifts one. Existing data is never dropped.
     Set(SetArgs),
     /// List the quotas. `headwater usage` shows how much of them is used.
     List,
@@ -46,27 +48,20 @@ struct SetArgs {
     #[command(flatten)]
     target: Target,
     /// Maximum number of streams.
-    #[arg(long, value_name = "N", group = "limits")]
-    streams: Option<u64>,
+    #[arg(long, value_name = "N", group = "limits", value_parser = limit::count)]
+    streams: Option<Limit<u64>>,
     /// Maximum size of the retained data, for example 10GiB.
-    #[arg(long, value_name = "SIZE", group = "limits", value_parser = size)]
-    bytes: Option<u64>,
+    #[arg(long, value_name = "SIZE", group = "limits", value_parser = limit::size)]
+    bytes: Option<Limit<u64>>,
     /// Maximum number of live readers on each node.
-    #[arg(long, value_name = "N", group = "limits")]
-    live_readers: Option<u64>,
+    #[arg(long, value_name = "N", group = "limits", value_parser = limit::count)]
+    live_readers: Option<Limit<u64>>,
 }
 
 pub async fn run(QuotaArgs { command, admin }: QuotaArgs, env: Env) -> anyhow::Result<Exit> {
     let client = admin.client(env)?;
     let (body, shown) = match command {
-        QuotaCommand::Set(SetArgs { target: Target { prefix, each }, streams, bytes, live_readers }) => {
-            let mut request = QuotaRequest::default();
-            (request.prefix, request.each) = (prefix, each);
-            (request.streams, request.bytes, request.live_readers) = (streams, bytes, live_readers);
-            let body = client.submit(PATH, &request).await?;
-            let shown = vec![decode::<Quota>(&body)?];
-            (body, shown)
-        }
+        QuotaCommand::Set(args) => set(&client, args).await?,
         QuotaCommand::List => {
             let body = client.get(PATH).await?;
             let shown = decode::<QuotaList>(&body)?.quotas;
@@ -75,16 +70,7 @@ pub async fn run(QuotaArgs { command, admin }: QuotaArgs, env: Env) -> anyhow::R
             }
             (body, shown)
         }
-        QuotaCommand::Remove(Target { prefix, each }) => {
-            let query = QuotaQuery::new(prefix, each);
-            let body = client.delete(&format!("{PATH}?{query}")).await?;
-            note!(
-                "removed the quota of {}{}",
-                if each { "each segment of " } else { "" },
-                cell(&query.prefix)
-            );
-            (body, Vec::new())
-        }
+        QuotaCommand::Remove(target) => (remove(&client, target).await?, Vec::new()),
     };
 
     if admin.json() {
@@ -94,6 +80,39 @@ pub async fn run(QuotaArgs { command, admin }: QuotaArgs, env: Env) -> anyhow::R
         print_table(&["PREFIX", "APPLIES TO", "STREAMS", "BYTES", "LIVE READERS"], &rows);
     }
     Ok(Exit::Done)
+}
+
+/// Returns the response, and the quota unless its last limit was lifted.
+async fn set(client: &AdminClient, args: SetArgs) -> anyhow::Result<(Value, Vec<Quota>)> {
+    let all: QuotaList = decode(&client.get(PATH).await?)?;
+    let prefix = format!("{}/", without_slash(&canonical_name(&args.target.prefix)));
+    let current = all.quotas.iter().find(|quota| quota.prefix == prefix && quota.each == args.target.each);
+    let limits = current.map(|quota| &quota.limits);
+
+    let mut kept = Kept::default();
+    let mut request = QuotaRequest::default();
+    request.streams = kept.merge("--streams", args.streams, limits.and_then(|it| it.streams));
+    request.bytes = kept.merge("--bytes", args.bytes, limits.and_then(|it| it.bytes));
+    request.live_readers =
+        kept.merge("--live-readers", args.live_readers, limits.and_then(|it| it.live_readers));
+    if request == QuotaRequest::default() {
+        return Ok((remove(client, args.target).await?, Vec::new()));
+    }
+
+    request.prefix = args.target.prefix;
+    request.each = args.target.each;
+    let body = client.submit(PATH, &request).await?;
+    kept.print();
+
+    let quota: Quota = decode(&body)?;
+    Ok((body, vec![quota]))
+}
+
+async fn remove(client: &AdminClient, Target { prefix, each }: Target) -> anyhow::Result<Value> {
+    let query = QuotaQuery::new(prefix, each);
+    let body = client.delete(&format!("{PATH}?{query}")).await?;
+    note!("removed the quota of {}{}", if each { "each segment of " } else { "" }, cell(&query.prefix));
+    Ok(body)
 }
 
 fn row(Quota { prefix, each, limits, .. }: &Quota) -> Vec<String> {

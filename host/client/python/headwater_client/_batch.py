@@ -50,15 +50,15 @@ def _shared_directory(paths: Sequence[str]) -> str:
 
 
 def _line(request: Request, root: str) -> bytes:
-    """Neither an escaped path nor the client's own headers have characters that JSON escapes."""
-    stream = stream_of(request).removeprefix(root)
+    """An escaped path has no character that JSON escapes."""
+    fields = f'"stream":"{stream_of(request).removeprefix(root)}"'
+    if request.headers:
+        fields += ',"headers":' + json.dumps({name.lower(): value for name, value in request.headers.items()})
     if request.path.endswith(RENEW):
-        return f'{{"stream":"{stream}","renew":true}}\n'.encode()
-    headers = ",".join([f'"{name.lower()}":"{value}"' for name, value in request.headers.items()])
-    fields = f'"stream":"{stream}","headers":{{{headers}}}'.encode()
+        fields += ',"renew":true'
     if not request.body:
-        return b"{%b}\n" % fields
-    return b'{%b,"json":%b}\n' % (fields, request.body)
+        return b"{%b}\n" % fields.encode()
+    return b'{%b,"json":%b}\n' % (fields.encode(), request.body)
 
 
 def has_results(response: httpx.Response) -> bool:

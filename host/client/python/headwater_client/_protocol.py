@@ -15,6 +15,7 @@ JSON = "application/json"
 CLOSE_AFTER = "Headwater-Close-After"
 CLOSE_REASON = "Headwater-Close-Reason"
 NEXT_OFFSET = "Stream-Next-Offset"
+STREAM_TAG = "Headwater-Stream-Tag"
 RENEW = "/__ds/renew"
 # The bound of a request's messages. A larger one has a request of its own.
 REQUEST_BYTES = 512 << 10

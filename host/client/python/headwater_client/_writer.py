@@ -125,6 +125,8 @@ class Writer:
         self._renewals = Renewals(interval, self._renew)
         self._producer = str(uuid.uuid4())
         self._sequence = 0
+        # The condition of every request, so that none reaches a later stream of the same name.
+        self._tag: str | None = None
         # Kept until it is acknowledged, because a sequence number must never stand for other bytes.
         self._in_flight: Request | None = None
         self._can_renew = True
@@ -135,8 +137,8 @@ class Writer:
         return path == self._path and not self.created.is_set()
 
     async def run(self, appends: Appends, settings: dict[str, str], source: AsyncIterable[object]) -> Ending:
+        await appends.earlier(self._path)
         try:
-            await appends.earlier(self._path)
             is_open = await self._create(settings)
         except asyncio.CancelledError:
             await _clean_up(lambda: self._create_and_fail(settings))
@@ -170,7 +172,7 @@ class Writer:
     async def _create(self, settings: dict[str, str]) -> bool:
         """Returns false if the reply was stopped before it began."""
         try:
-            await create(self._connection, self._path, settings)
+            self._tag = await create(self._connection, self._path, settings)
         except HeadwaterError as error:
             if error.code not in ("config-mismatch", "http-409"):
                 raise
@@ -197,8 +199,11 @@ class Writer:
             self._in_flight = None
             self._sequence += 1
 
+    def _condition(self) -> dict[str, str]:
+        return {} if self._tag is None else {"If-Match": self._tag}
+
     def _append(self, messages: list[bytes], closes_as: Reason | None) -> Request:
-        headers = protocol.producer_headers(self._producer, 0, self._sequence)
+        headers = protocol.producer_headers(self._producer, 0, self._sequence) | self._condition()
         if self._sequence == 0:
             # The server accepts this value once, so two writes to one name cannot interleave.
             headers["Stream-Seq"] = "0"
@@ -251,7 +256,8 @@ class Writer:
     async def _send_renewal(self) -> httpx.Response:
         backoff = self._connection.backoff(is_under_way=True)
         if self._can_renew:
-            request = Request(self._action, "POST", self._path + protocol.RENEW, accepts=_is_final_refusal)
+            path = self._path + protocol.RENEW
+            request = Request(self._action, "POST", path, self._condition(), accepts=_is_final_refusal)
             response = await self._sender.send(request, backoff)
             if response.is_success or _says_closed(response):
                 return response
@@ -260,7 +266,11 @@ class Writer:
                 if problem(response).get("code") in ("not-found", "deleted"):
                     raise refusal(self._action, response)
                 self._can_renew = False
-        return await self._connection.send(Request(self._action, "HEAD", self._path), backoff)
+
+        response = await self._connection.send(Request(self._action, "HEAD", self._path), backoff)
+        if self._tag is not None and response.headers.get(protocol.STREAM_TAG, self._tag) != self._tag:
+            raise HeadwaterError(f"cannot {self._action}: the stream was deleted, and another has its name", "deleted")
+        return response
 
     async def _send_rest(self, outbox: Outbox) -> None:
         try:
@@ -271,7 +281,8 @@ class Writer:
 
     async def _create_and_fail(self, settings: dict[str, str]) -> None:
         """An interrupted create may still arrive, so only a stream that exists is certain to stay closed."""
-        await self._connection.send(Request(self._action, "PUT", self._path, settings), Backoff(0, None))
+        response = await self._connection.send(Request(self._action, "PUT", self._path, settings), Backoff(0, None))
+        self._tag = response.headers.get(protocol.STREAM_TAG)
         await self._fail()
 
     async def _fail(self) -> None:
@@ -312,12 +323,17 @@ class Reply:
             self._task.result()
 
 
-async def create(connection: Connection, path: str, settings: dict[str, str]) -> None:
-    """Also succeeds if the stream exists, because a retry cannot tell whether its first attempt created it."""
+async def create(connection: Connection, path: str, settings: dict[str, str]) -> str | None:
+    """Returns the stream's tag, if the server has such tags.
+
+    Also succeeds if the stream exists, because a retry cannot tell whether its first attempt created it.
+    """
     request = Request(f"create {path}", "PUT", path, settings)
     response = await connection.send(request)
     if protocol.NEXT_OFFSET not in response.headers:
         raise bad_response(request.action, response)
+    tag: str | None = response.headers.get(protocol.STREAM_TAG)
+    return tag
 
 
 async def _clean_up(step: Callable[[], Awaitable[None]]) -> None:

@@ -39,9 +39,10 @@ function sharedDirectory(entries: Entry[]): string {
 function encodeEntry({ path, call }: Entry, root: string): string {
   // An escaped path has no character that JSON escapes.
   const stream = `"stream":"${path.slice(root.length)}"`
-  if (call.path !== path) return `{${stream},"renew":true}\n`
+  const headers = call.headers ? `,"headers":${JSON.stringify(call.headers)}` : ""
+  if (call.path !== path) return `{${stream},"renew":true${headers}}\n`
   const json = call.body === undefined ? "" : `,"json":${call.body}`
-  return `{${stream},"headers":${JSON.stringify(call.headers)}${json}}\n`
+  return `{${stream}${headers}${json}}\n`
 }
 
 export class Batch {

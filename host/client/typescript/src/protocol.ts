@@ -88,7 +88,18 @@ async function sendExtended(http: Sender, call: Call, extension: Record<string, 
   }
 }
 
-export async function create(http: Http, path: string, options: StreamOptions, body?: string): Promise<void> {
+/** Tells a stream from a later one of the same name. Undefined if the server has no such tags. */
+export function streamTag(headers: ResponseHeaders): string | undefined {
+  return headers.get("headwater-stream-tag") ?? undefined
+}
+
+/** Returns the stream's tag. */
+export async function create(
+  http: Http,
+  path: string,
+  options: StreamOptions,
+  body?: string,
+): Promise<string | undefined> {
   const { closeAfter, ttl, expiresAt } = options
   const action = `create ${path}`
   const headers: Record<string, string> = { ...JSON_TYPE }
@@ -105,6 +116,7 @@ export async function create(http: Http, path: string, options: StreamOptions, b
   }
   const response = await sendExtended(http, { action, method: "PUT", path, headers, body }, extension)
   if (!response.headers.has("stream-next-offset")) throw badResponse(action)
+  return streamTag(response.headers)
 }
 
 /** After a 301 or 302, `fetch` repeats a POST as a GET, whose 200 must not count as an acknowledgement. */

@@ -5,7 +5,18 @@ import { Backlog } from "./backlog.js"
 import { hasCode, HeadwaterError, invalidArgument, NotRouted, Refusal } from "./errors.js"
 import type { Http, Sender } from "./http.js"
 import { streamPath } from "./names.js"
-import { append, close, closeReason, create, encode, head, producerHeaders, randomId, RENEW } from "./protocol.js"
+import {
+  append,
+  close,
+  closeReason,
+  create,
+  encode,
+  head,
+  producerHeaders,
+  randomId,
+  RENEW,
+  streamTag,
+} from "./protocol.js"
 import type { Encoded, Ending, Reason, StreamOptions } from "./protocol.js"
 import type { Patience } from "./retry.js"
 import { abortError } from "./signals.js"
@@ -64,14 +75,14 @@ async function open(
   const earlier = appends.earlier(path)
   if (earlier) await earlier
   try {
-    await create(http, path, { ...options, closeAfter })
+    const tag = await create(http, path, { ...options, closeAfter })
+    return new Writer(http, sender, path, tag, Math.min(RENEW_INTERVAL, (closeAfter ?? Infinity) / 3))
   } catch (error) {
     if (!hasCode(error, "config-mismatch", "closed", "http-409")) throw error
     const reason = closeReason(await head(http, path))
     if (reason === "stopped") return undefined
     throw reason ? alreadyWritten(path) : error
   }
-  return new Writer(http, sender, path, Math.min(RENEW_INTERVAL, (closeAfter ?? Infinity) / 3))
 }
 
 function alreadyWritten(path: string): HeadwaterError {
@@ -88,7 +99,7 @@ function reasonOfRefusal(error: unknown, otherwise: Reason): Reason {
 
 /** A server without the route takes the path for that of another stream, and a proxy may refuse it in any way. */
 function mayLackRenew(error: unknown): boolean {
-  if (!(error instanceof Refusal) || error.headers.has("stream-closed")) return false
+  if (!(error instanceof Refusal) || error.headers.has("stream-closed") || error.code === "deleted") return false
   const { code, status } = error
   return (
     code === "not-finalized" || status === 501 || (status >= 400 && status < 500 && ![401, 408, 429].includes(status))
@@ -99,6 +110,8 @@ class Writer {
   readonly #http: Http
   readonly #sender: Sender
   readonly #path: string
+  /** The condition of every request, so that none reaches a later stream of the same name. */
+  readonly #tag: string | undefined
   readonly #renewInterval: number
   readonly #producer = { id: randomId(), epoch: 0 }
   readonly #backlog = new Backlog()
@@ -111,10 +124,11 @@ class Writer {
   #canRenew = true
   #sourceFailure: { error: unknown } | undefined
 
-  constructor(http: Http, sender: Sender, path: string, renewInterval: number) {
+  constructor(http: Http, sender: Sender, path: string, tag: string | undefined, renewInterval: number) {
     this.#http = http
     this.#sender = sender
     this.#path = path
+    this.#tag = tag
     this.#renewInterval = renewInterval
   }
 
@@ -223,9 +237,11 @@ class Writer {
     const extras = { signal: this.#requests.signal, patience: "underWay" } as const
     if (this.#canRenew) {
       const path = this.#path + RENEW
+      const headers = this.#tag === undefined ? undefined : { "if-match": this.#tag }
+      const call = { ...extras, action: `renew ${this.#path}`, method: "POST", path, headers, mayLackRoute: true }
       await this.#sender.gather?.(this.#path, this.#renewInterval)
       try {
-        await this.#sender.send({ ...extras, action: `renew ${this.#path}`, method: "POST", path, mayLackRoute: true })
+        await this.#sender.send(call)
         return undefined
       } catch (error) {
         // After a proxy's 404, HEAD waits for the server if that is restarting, and renewals then go on.
@@ -233,7 +249,15 @@ class Writer {
         else if (!(error instanceof NotRouted)) return reasonOfRefusal(error, "stopped")
       }
     }
-    return closeReason(await head(this.#http, this.#path, extras), "stopped")
+    const found = await head(this.#http, this.#path, extras)
+    const tag = streamTag(found)
+    if (tag && this.#tag && tag !== this.#tag) {
+      throw new HeadwaterError(
+        "deleted",
+        `cannot write ${this.#path}: the stream was deleted, and another has its name`,
+      )
+    }
+    return closeReason(found, "stopped")
   }
 
   async #close(reason: Reason, patience: Patience, last: Encoded[] = []): Promise<Reason> {
@@ -250,6 +274,7 @@ class Writer {
     const headers = producerHeaders(this.#producer, this.#sequence)
     // A stream accepts this value only once, so the messages of two writers never interleave.
     if (this.#sequence === 0) headers["stream-seq"] = "0"
+    if (this.#tag !== undefined) headers["if-match"] = this.#tag
     return headers
   }
 

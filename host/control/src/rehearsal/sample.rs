@@ -11,8 +11,6 @@ const BY_PREFIX: usize = 2000;
 const BY_ID: usize = 1000;
 const RECENT: usize = 1000;
 const CONFIGURED: usize = 1024;
-/// Most ids may belong to deleted streams.
-const ID_LOOKUPS: u64 = 100_000;
 const MADE_UP_SEGMENT: &str = "example";
 
 /// A stream to place.
@@ -57,7 +55,7 @@ pub(super) fn cases(view: &View, config: &str, placements: &[PlacementRecord]) -
         placements.iter().rev().step_by(placements.len().div_ceil(RECENT).max(1)).map(recent).collect();
     cases.extend(paths_in(config).take(CONFIGURED).map(|prefix| under(&prefix)));
     cases.extend(by_prefix(view, BY_PREFIX).into_iter().map(existing));
-    cases.extend(by_id(view).take(BY_ID).map(existing));
+    cases.extend(by_id(view).map(existing));
     if cases.is_empty() {
         cases.push(under("/"));
     }
@@ -77,11 +75,29 @@ fn paths_in(config: &str) -> impl Iterator<Item = String> {
 
 /// A uniform sample, which finds what is common anywhere in a name.
 fn by_id(view: &View) -> impl Iterator<Item = &Arc<Stream>> {
-    let ids = view.next_stream_id().0;
-    // Steps of the golden ratio do not follow any cycle in which streams were created.
-    let id =
-        move |n: u64| ((u128::from(n.wrapping_mul(0x9e37_79b9_7f4a_7c15)) * u128::from(ids)) >> 64) as u64;
-    (0..ID_LOOKUPS.min(ids)).filter_map(move |n| view.stream(StreamId(id(n)))).filter(|it| !it.deleted)
+    let mut stride = view.totals().total() / BY_ID as u64;
+    loop {
+        let ids = Vec::from_iter(ids_apart(view, stride).take(BY_ID + 1));
+        if ids.len() <= BY_ID {
+            return ids.into_iter().filter_map(|id| view.stream(id)).filter(|stream| !stream.deleted);
+        }
+
+        // Deletes and restores have left gaps between the ids.
+        stride = stride.saturating_mul(2).max(1);
+    }
+}
+
+/// The ids of streams, about `stride` apart or further.
+fn ids_apart(view: &View, stride: u64) -> impl Iterator<Item = StreamId> {
+    (0_u64..).scan(0_u64, move |first, step| {
+        // Steps of the golden ratio do not follow any cycle in which streams were created.
+        let fraction = u128::from(step.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        let skipped = ((fraction * u128::from(stride)) >> 63) as u64;
+
+        let id = view.next_stream_from(StreamId(first.saturating_add(skipped)))?;
+        *first = id.0 + 1;
+        Some(id)
+    })
 }
 
 /// One stream for each of `limit` branches of the names' radix tree. Siblings get equal shares whatever their sizes,
@@ -173,6 +189,23 @@ mod tests {
         let few = names(30);
         assert!(few.len() == 30 && RARE.iter().all(|name| few.contains(name)), "{few:?}");
         assert_eq!(names(BY_PREFIX).len(), 1000 + RARE.len());
+    }
+
+    #[test]
+    fn the_uniform_sample_spans_the_gaps_that_restores_leave() {
+        let mut cluster = three();
+        for restore in 0..3 {
+            for n in 0..BY_ID {
+                cluster.create(session(1, 10), &format!("/{restore}/{n}"));
+            }
+            cluster.state.skip_ids(0);
+        }
+
+        let view = cluster.state.view();
+        for prefix in ["/0/", "/1/", "/2/"] {
+            let sampled = by_id(&view).filter(|stream| stream.name.starts_with(prefix)).count();
+            assert!((BY_ID / 4..BY_ID / 2).contains(&sampled), "{prefix}: {sampled}");
+        }
     }
 
     #[test]

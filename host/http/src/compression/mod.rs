@@ -49,7 +49,7 @@ impl Compression {
         input: impl FnOnce(Body) -> Body,
     ) -> Response<Body> {
         let (mut head, body) = response.into_parts();
-        head.headers.append(header::VARY, HeaderValue::from_static("accept-encoding"));
+        crate::response::add_vary(&mut head.headers, HeaderValue::from_static("accept-encoding"));
 
         let length =
             head.headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());

@@ -20,8 +20,8 @@ use crate::process::probe::ProbeCheck;
 use crate::settings::Settings;
 use crate::shared::{Padded, Shared};
 use arc_swap::ArcSwapOption;
-use headwater_env::{Env, LogLimit};
-use headwater_metadata::{NodeId, Retention};
+use headwater_env::Env;
+use headwater_metadata::NodeId;
 use headwater_node_auth::{Authenticator, RefusalLog};
 use headwater_node_peer::{Peers, Watermarks};
 use headwater_node_stream::{Log, Streams};
@@ -97,7 +97,6 @@ impl Dependencies {
             settings,
             auth,
             refusals: RefusalLog::new("refused a request"),
-            retention_warnings: LogLimit::default(),
             streams: ArcSwapOption::empty(),
             capacity,
             admission: Admission::default(),
@@ -157,12 +156,6 @@ impl Frontend {
     #[doc(hidden)]
     pub fn overload(&self) -> Overload {
         self.shared.overload()
-    }
-
-    /// Logs a warning if a stream has been given limits that keep no data.
-    #[doc(hidden)]
-    pub fn warn_if_nothing_is_kept(&self, name: &str, retention: Retention) {
-        self.shared.warn_if_nothing_is_kept(name, retention);
     }
 
     /// Ends live reads and [`listen`](crate::listen). Requests in flight finish.

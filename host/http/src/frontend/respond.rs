@@ -213,6 +213,9 @@ impl Frontend {
             response::finish(response, id);
         }
         if sender == Sender::Client {
+            if matches!(head.method, Method::GET | Method::HEAD) {
+                response::sandbox(response);
+            }
             cors::restrict(&self.shared.settings, &head.headers, response.headers_mut());
         }
     }

@@ -144,6 +144,7 @@ async fn perform(
     let target = Target::find(&shared.log.view(), name).ok_or_else(Problem::not_found)?;
     let handler = Handler { shared, streams: &streams, head, deadline };
 
+    handler.check_stream_tag(&target).await?;
     if etag::requires_tail(&head.headers) {
         let info = handler.step(&target, deadline, streams.look(target.id)).await?;
         handler.check_if_match(&target, info.map_err(|error| handler.failed(error, Some(&target)))?.tail)?;

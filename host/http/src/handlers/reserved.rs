@@ -60,7 +60,9 @@ pub async fn handle(
         |method: Method| if head.method == method { Ok(()) } else { Err(Problem::only_method(&method)) };
     let result = match rest {
         // Without tokens, a name that cannot be guessed may be all that protects a stream.
-        listing::PATH | usage::PATH if grant.is_none() && !shared.settings.allow_listing => {
+        listing::PATH | usage::PATH | subscriptions::listing::PATH
+            if grant.is_none() && !shared.settings.allow_listing =>
+        {
             Err(disabled("listing needs a node that runs with `--allow-listing` or `--auth required`"))
         }
         listing::PATH => {
@@ -72,6 +74,11 @@ pub async fn handle(
             require(Method::GET)?;
             let query = head.uri.query().unwrap_or_default();
             usage::report(shared, grant.as_deref(), root, query, exchange.deadline()).await
+        }
+        subscriptions::listing::PATH => {
+            require(Method::GET)?;
+            let query = head.uri.query().unwrap_or_default();
+            subscriptions::listing::list(shared, grant.as_deref(), root, query, exchange.deadline()).await
         }
         signed_url::PATH => {
             let Some((auth, grant)) = shared.auth.as_ref().zip(grant) else {

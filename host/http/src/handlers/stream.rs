@@ -17,6 +17,7 @@ use crate::target::Target;
 use crate::upload::KeepAlive;
 use futures_util::future::Either;
 use headwater_metadata::decision::PlacementCause;
+use headwater_metadata::version::V22;
 use headwater_metadata::{CloseOptions, CloseReason, Digest, NodeId, Position, Retention, StreamId};
 use headwater_node_protocol::headers::{self, BadHeader, Fork, names};
 use headwater_node_protocol::history::History;
@@ -84,6 +85,10 @@ impl Handler<'_> {
         let seq = if present.condition { headers::seq(requested)?.map(str::to_owned) } else { None };
         let expected = if present.condition { headers::expected_offset(requested)? } else { None };
         let eof = present.closing && headers::closes(requested);
+        let has_stream_tag = present.condition && etag::required_stream(requested).is_some();
+        if has_stream_tag {
+            self.check_stream_tag(target).await?;
+        }
 
         let body = exchange.read_append(KeepAlive { head: self.head, client: None }).await?;
         // A close without a body ignores the content type.
@@ -98,7 +103,7 @@ impl Handler<'_> {
         // Resolve after reading the body, since data loss may have changed the offsets meanwhile. A foreign
         // offset is an ordinary mismatch: duplicates and closed streams are reported first.
         let expected = expected.map(|token| token.position(&self.lineage(target)).unwrap_or(NOWHERE));
-        let has_if_match = present.condition && requested.contains_key(header::IF_MATCH);
+        let has_if_match = present.condition && !has_stream_tag && requested.contains_key(header::IF_MATCH);
         let if_match = has_if_match.then(|| IfMatch::parse(requested, &self.lineage(target)));
         let expected = if_match.map_or(expected, |if_match| if_match.expected_tail(expected));
 
@@ -182,9 +187,6 @@ impl Handler<'_> {
 
         // Offsets in the error of a fork refer to its source.
         let created = created.map_err(|e| self.write_failed(e, source.as_ref().or(known)))?;
-        if let Created::New(info) = &created {
-            self.shared.warn_if_nothing_is_kept(&info.name, retention);
-        }
         self.respond_to_create(created, closing)
     }
 
@@ -216,6 +218,9 @@ impl Handler<'_> {
 
         let now = Target::find(&self.shared.log.view(), self.head.uri.path());
         let lineage = now.filter(|t| t.id == info.id).map_or(info.id.into(), |target| target.lineage);
+        if self.requires_other_stream(&lineage, info.id) {
+            return Err(Problem::name_reused().into());
+        }
         if etag::required_tail(&self.head.headers, &lineage).is_some_and(|required| required != info.tail) {
             return Err(Problem::not_matched(&lineage, info.tail).into());
         }
@@ -352,6 +357,7 @@ impl Handler<'_> {
             return Err(Problem::inexact_name().into());
         }
 
+        self.check_stream_tag(target).await?;
         let required = etag::required_tail(&self.head.headers, &self.lineage(target));
         let deleted =
             self.shared.with_quorum(self.deadline, self.streams.delete_if(target.id, required)).await?;
@@ -423,6 +429,25 @@ impl Handler<'_> {
         self.streams.ending(id).ok_or(Failure::Moved(self.shared.node))
     }
 
+    /// Fails if `If-Match` has the tag of another stream.
+    pub(super) async fn check_stream_tag(&self, target: &Target) -> Result<(), Failure> {
+        if !self.requires_other_stream(&target.lineage, target.id) {
+            return Ok(());
+        }
+
+        // The tag may be that of a successor, which this node does not know yet.
+        self.shared.read_barrier(self.deadline).await?;
+        Err(if self.is_stale(target) {
+            Failure::Moved(self.shared.node)
+        } else {
+            Problem::name_reused().into()
+        })
+    }
+
+    fn requires_other_stream(&self, lineage: &Lineage, id: StreamId) -> bool {
+        etag::required_stream(&self.head.headers).is_some_and(|tag| *tag != etag::of_stream(lineage, id))
+    }
+
     /// Fails if the request has an `If-Match` that does not name this tail.
     pub(super) fn check_if_match(&self, target: &Target, tail: Position) -> Result<(), Problem> {
         let lineage = self.lineage(target);
@@ -442,8 +467,14 @@ impl Handler<'_> {
     ) {
         data::describe(info, lineage, response);
         data::add_close_reason(reason, response);
-        if let Some(seconds) = self.shared.log.view().close_after(info.id) {
+
+        let view = self.shared.log.view();
+        if let Some(seconds) = view.close_after(info.id) {
             response.headers_mut().insert(names::CLOSE_AFTER, seconds.into());
+        }
+        // An owner of an earlier release would refuse every request with the tag.
+        if view.version() >= V22 {
+            response.headers_mut().insert(names::STREAM_TAG, etag::of_stream(lineage, info.id));
         }
     }
 

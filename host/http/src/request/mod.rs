@@ -73,6 +73,15 @@ pub fn parse_head(head: &request::Parts, present: Present) -> Result<StreamReque
     let operation = operation(&head.method, query.live);
     let operation = operation.ok_or_else(|| Problem::method(&head.method))?;
 
+    // Other parameters stay allowed, because clients add those of a proxy to every request.
+    if operation == Operation::Delete && query::selects_range(head.uri.query()) {
+        return Err(Problem::bad(
+            "query",
+            "DELETE removes the whole stream, but the query selects a part of it. To delete only old data, send \
+             `POST STREAM/__ds/trim?before=OFFSET`",
+        ));
+    }
+
     let has_body = matches!(operation, Operation::Create | Operation::Append);
     if has_body && present.content_encoding && headers::is_encoded(&head.headers) {
         return Err(Problem::encoded());

@@ -1,5 +1,6 @@
 //! State changes for the archive: `PruneArchive` and restore.
 
+use super::lineages::is_appendable;
 use super::sessions::evict;
 use super::upgrade::upgrade;
 use super::{Apply, CommandResult, Done};
@@ -46,7 +47,7 @@ impl State {
     /// Invalidates the offsets that lost opens may have issued. Open streams are left to their recovery.
     pub fn branch_idle(&mut self) -> std::io::Result<()> {
         self.start_lineages(|stream| {
-            !matches!(stream.ownership, Ownership::Opened(_)) && !stream.eof && !stream.deleted
+            is_appendable(stream) && !matches!(stream.ownership, Ownership::Opened(_))
         })
     }
 

@@ -2,11 +2,13 @@
 //!
 //! Both run offline and never through the log.
 
+use super::lineages::is_appendable;
 use super::sessions;
 use crate::command::StreamRun;
 use crate::digest::Table;
 use crate::model::*;
 use crate::state::State;
+use std::borrow::Cow;
 use std::io;
 
 /// More ids than the source of a backup can be expected to use afterwards.
@@ -61,7 +63,7 @@ impl State {
     /// valid. `random` separates clusters that are restored from backups of the same source.
     pub fn branch(&mut self, random: u64) -> io::Result<()> {
         self.skip_ids(random);
-        self.start_lineages(|stream| !stream.eof && !stream.deleted)
+        self.start_lineages(is_appendable)
     }
 
     /// Passes over the ids and wake generations that entries after this state may have used.
@@ -76,16 +78,28 @@ impl State {
 
     /// Starts a new offset lineage in each selected stream. Only [spilling](State::spill) can fail.
     pub(super) fn start_lineages(&mut self, is_selected: impl Fn(&Stream) -> bool) -> io::Result<()> {
+        self.change_streams(is_selected, |state, stream| {
+            state.start_lineage(stream.id);
+            // Workers may have acknowledged records that were only in a lost WAL.
+            state.rewind_followers(stream.id);
+        })
+    }
+
+    /// Calls `change` for each selected stream, with a bounded number of them in memory.
+    pub(super) fn change_streams(
+        &mut self,
+        is_selected: impl Fn(&Stream) -> bool,
+        change: impl Fn(&mut State, &Stream),
+    ) -> io::Result<()> {
         let mut first = StreamId(0);
         loop {
             let selected = self.streams.scan_from(first).filter(|stream| is_selected(stream));
-            let page = Vec::from_iter(selected.map(|stream| stream.id).take(PAGE_STREAMS));
+            let page = Vec::from_iter(selected.take(PAGE_STREAMS).map(Cow::into_owned));
             let Some(last) = page.last() else { return Ok(()) };
-            first = StreamId(last.0 + 1);
-            for id in page {
-                self.start_lineage(id);
-                // Workers may have acknowledged records that were only in a lost WAL.
-                self.rewind_followers(id);
+            first = StreamId(last.id.0 + 1);
+
+            for stream in &page {
+                change(self, stream);
             }
             self.trim_cache();
             self.spill()?;

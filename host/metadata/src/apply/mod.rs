@@ -15,6 +15,7 @@ mod commit;
 mod defaults;
 mod erasure;
 mod health;
+mod lineages;
 mod nodes;
 mod open_close;
 mod pins;
@@ -42,6 +43,7 @@ use crate::state::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+pub use lineages::WalEnds;
 pub use policies::{MAX_COMPONENT, MAX_COMPONENTS, MAX_POLICIES};
 pub use streams::{MAX_CONTENT_TYPE, MAX_NAME};
 #[cfg(test)]

@@ -53,7 +53,7 @@ impl Apply<'_> {
             self.state.change_stream(fork.source, |source| source.forks += 1);
         }
 
-        let defaults = self.state.defaults_for(&create.name);
+        let defaults = self.state.defaults_for_create(&create.name, closing);
         let (expiry, retention) = defaults.complete(create.expiry, create.retention);
         let id = self.state.add_stream(Stream {
             id: StreamId(0),

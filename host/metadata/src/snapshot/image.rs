@@ -69,6 +69,7 @@ pub(crate) fn encode(state: &State, out: Vec<u8>) -> Vec<u8> {
             url_keys: state.url_keys.map().clone().into_iter().collect(),
             wal_stores: state.wal_stores.map().clone().into_iter().collect(),
             salt: state.salt,
+            first_lineage_since_restore: state.first_lineage_since_restore,
             wal_servers: state.wal_servers.map().clone().into_iter().collect(),
             health: state.health.map().clone().into_iter().collect(),
             overridden_labels: state.overridden_labels.map().clone().into_iter().collect(),
@@ -172,6 +173,7 @@ fn restore<const FORMAT: u32>(mut state: State, image: OwnedImage<FORMAT>) -> Re
     state.url_keys = image.added.url_keys.into_iter().collect();
     state.wal_stores = image.added.wal_stores.into_iter().collect();
     state.salt = image.added.salt;
+    state.first_lineage_since_restore = image.added.first_lineage_since_restore;
     state.wal_servers = image.added.wal_servers.into_iter().collect();
     state.health = image.added.health.into_iter().collect();
     state.overridden_labels = image.added.overridden_labels.into_iter().collect();
@@ -266,5 +268,6 @@ extension! {
         34 => overridden_labels: Vec<(NodeId, OverriddenLabels)>,
         35 => original_settings: Vec<(SubscriptionId, OriginalSettings)>,
         36 => audited_settings: Vec<(u64, AuditedSettings)>,
+        37 => first_lineage_since_restore: Option<StreamId>,
     }
 }

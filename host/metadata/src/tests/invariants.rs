@@ -206,7 +206,9 @@ fn check_stream(state: &State, stream: &Stream) {
     }
 
     assert!(stream.id < state.next_stream && stream.offsets < state.next_stream);
-    assert!(stream.losses.is_sorted() && stream.losses.iter().all(|(at, _)| *at <= stream.end));
+    // A restore can start a lineage after records that await recovery.
+    let is_open = matches!(stream.ownership, Ownership::Opened(_));
+    assert!(stream.losses.is_sorted() && stream.losses.iter().all(|(at, _)| *at <= stream.end || is_open));
 
     if let Ownership::Opened(session) = stream.ownership {
         let ended = state.retired(session);
@@ -261,7 +263,12 @@ pub(crate) fn check_step(before: &State, after: &State) {
         assert!(new.epoch >= old.epoch, "stream epochs only grow");
         assert!(new.end >= old.end, "the committed end never goes back");
         let lost = new.losses.len() - old.losses.len();
-        assert_eq!(lost == 0, new.offsets == old.offsets, "offsets after a loss are new");
+        let is_before_restore = before.first_lineage_since_restore.is_some_and(|first| old.offsets < first);
+        assert!(lost == 0 || new.offsets != old.offsets, "offsets after a loss are new");
+        assert!(
+            lost > 0 || is_before_restore || new.offsets == old.offsets,
+            "offsets change only with a cause"
+        );
         assert!(new.start >= old.start, "the start never moves backwards");
         assert!(!old.eof || (new.eof && new.end == old.end), "the end is final");
         if let Ownership::Opened(session) = new.ownership

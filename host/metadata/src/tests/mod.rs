@@ -14,6 +14,7 @@ mod encoding;
 mod groups;
 mod health;
 mod invariants;
+mod lineages;
 mod long_streams;
 mod lost_rows;
 mod merges;

@@ -36,7 +36,7 @@ pub struct Entry {
     pub event: Event,
     /// Id of the source cluster.
     pub cluster: String,
-    /// Distinguishes the entries of concurrent writers.
+    /// Distinguishes the entries of concurrent writers. A run uses its pin's id, by which others see that it is alive.
     pub nonce: u64,
     /// The last complete backup.
     pub manifest: Option<Manifest>,

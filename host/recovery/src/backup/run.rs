@@ -19,6 +19,8 @@ use serde::Serialize;
 use std::time::Duration;
 
 const RENEW_INTERVAL: Duration = Duration::from_secs(10);
+/// A run that misses this many renewals of its pin counts as dead.
+const MAX_MISSED_RENEWALS: u32 = 3;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to retry a renewal that the run cannot continue without.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(60);
@@ -27,8 +29,9 @@ const WRONG_SOURCE: &str = "the source is not this cluster's store; pass the sto
 const PIN_EXPIRED: &str =
     "the backup's pin expired, so the cluster may have deleted data that it needs; rerun the backup";
 const CANNOT_WRITE: &str = "cannot write to the destination";
-const SUPERSEDED: &str = "another backup or a restore has taken over the destination. If scheduled backups \
-                          overlap, each cancels the previous one: run them under a lock, as in docs/guide/backup.md";
+const SUPERSEDED: &str = "another backup or a restore has taken over the destination";
+const BUSY: &str =
+    "another backup to this destination is still running, and continues; rerun this one after it";
 
 /// A pin that the source cluster has acknowledged. The caller acquires and releases it.
 pub trait Pin {
@@ -99,7 +102,7 @@ impl<P: Pin> Run<'_, P> {
         let Run { source, destination, progress, .. } = *self;
         let started_ms = source.env().now_ms();
         let cluster = source.cluster_id().await.context("cannot read the source")?.context(WRONG_SOURCE)?;
-        let started = next_start(destination, cluster).await.context("cannot use the destination")?;
+        let started = self.wait_for_turn(cluster).await?;
         // The state is loaded last, so that it is at least as new as that of any earlier run.
         let inventory = Inventory::list(destination).await?;
         progress("reading the metadata archive");
@@ -137,6 +140,39 @@ impl<P: Pin> Run<'_, P> {
             Err(error) => progress(&format!("obsolete objects are left for the next backup: {error:#}")),
         }
         Ok(summary)
+    }
+
+    /// Returns the entry that would start this run, once the destination's last run has ended or died.
+    async fn wait_for_turn(&self, cluster: u128) -> Result<Entry> {
+        let mut ended = self.pin.id();
+        loop {
+            let next = next_start(self.destination, cluster).await.context("cannot use the destination")?;
+            match next.unfinished {
+                Some(pin) if pin != ended => {
+                    ensure!(!self.is_renewed(pin).await?, BUSY);
+                    ended = pin;
+                }
+                _ => return Ok(Entry { nonce: self.pin.id(), ..next.entry }),
+            }
+        }
+    }
+
+    /// Watches the pin of another run until it is renewed, is gone, or has missed too many renewals.
+    async fn is_renewed(&self, id: u64) -> Result<bool> {
+        let read = async || anyhow::Ok(self.load().await?.pins().find(|pin| pin.id == id));
+        let Some(first) = read().await? else { return Ok(false) };
+
+        (self.progress)(
+            "another backup to this destination is unfinished; waiting to see whether it still runs",
+        );
+        for _ in 0..MAX_MISSED_RENEWALS {
+            self.source.env().clock.sleep(RENEW_INTERVAL).await;
+            let current = read().await?;
+            if current != Some(first) {
+                return Ok(current.is_some());
+            }
+        }
+        Ok(false)
     }
 
     async fn load(&self) -> Result<State> {
@@ -252,8 +288,15 @@ impl<P: Pin> Run<'_, P> {
     }
 }
 
-/// Checks that the destination can take a backup of `cluster`, and returns the entry that would start it.
-async fn next_start(destination: &Store, cluster: u128) -> Result<Entry> {
+/// How a run would start.
+struct NextStart {
+    entry: Entry,
+    /// The pin of the run that it would fence.
+    unfinished: Option<u64>,
+}
+
+/// Checks that the destination can take a backup of `cluster`.
+async fn next_start(destination: &Store, cluster: u128) -> Result<NextStart> {
     const REMEDY: &str = "choose an empty directory or prefix";
     match destination.cluster_id().await? {
         Some(found) if found == cluster => bail!("it is the cluster's own store; {REMEDY}"),
@@ -261,7 +304,9 @@ async fn next_start(destination: &Store, cluster: u128) -> Result<Entry> {
         None => {}
     }
     let cluster = format!("{cluster:032x}");
-    let entry = match journal::last(destination).await? {
+    let last = journal::last(destination).await?;
+    let unfinished = last.as_ref().filter(|last| last.event == Event::Started).map(|last| last.nonce);
+    let entry = match last {
         Some(last) if last.cluster != cluster => {
             bail!("it holds a backup of another cluster, {}; {REMEDY}", last.cluster)
         }
@@ -276,5 +321,5 @@ async fn next_start(destination: &Store, cluster: u128) -> Result<Entry> {
         }
     };
     destination.probe().await?;
-    Ok(Entry { nonce: destination.env().entropy.u64(), ..entry })
+    Ok(NextStart { entry, unfinished })
 }

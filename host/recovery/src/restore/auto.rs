@@ -239,7 +239,10 @@ impl Successor {
         let had_live_session = !processes.is_empty();
         let highest = highest_epoch(&restore.state, self.options.node);
         let streams = restore.state.totals().total();
-        let state = restore.state.into_restored(self.options.node);
+        let mut state = restore.state.into_restored(self.options.node);
+        if self.previous.is_some() {
+            state.renew_offsets(self.env.entropy.u64() as u32, &restore.wals.ends)?;
+        }
         let dir = write_generation(&store, next, state, dir, progress).await?;
 
         // Before the claim, because the new generation does not show that there was a session.

@@ -9,7 +9,7 @@ use crate::scan::wal_stores::WalStores;
 use anyhow::{Context, Result, ensure};
 use headwater_env::Env;
 use headwater_metadata::version::{V17, V20};
-use headwater_metadata::{Session, State, WalSeq, WalServer};
+use headwater_metadata::{Session, State, WalEnds, WalSeq, WalServer};
 use headwater_node_archive::{Archive, Extended};
 use headwater_store::Store;
 use headwater_store::internal::Stores;
@@ -35,6 +35,8 @@ pub(super) struct Wals {
     /// The sessions whose WAL in a separate store is given up, and the cause.
     lost: BTreeMap<Session, String>,
     is_older_copy: bool,
+    /// Complete once the WALs are sealed.
+    pub ends: WalEnds,
 }
 
 impl Wals {
@@ -42,7 +44,14 @@ impl Wals {
     pub async fn open(stores: &Stores, state: &State) -> Wals {
         let env = stores.main.env().clone();
         let stores = WalStores::open(stores, state).await;
-        Wals { env, stores, missing: Vec::new(), lost: BTreeMap::new(), is_older_copy: false }
+        Wals {
+            env,
+            stores,
+            missing: Vec::new(),
+            lost: BTreeMap::new(),
+            is_older_copy: false,
+            ends: WalEnds::new(),
+        }
     }
 
     /// Fails if a WAL could not be sealed, while the old cluster is still intact. Notes those that are missing.
@@ -164,6 +173,7 @@ impl Wals {
             state.skip_ids(self.env.entropy.u64());
         }
         unarchived.adopt(&mut state)?;
+        self.ends = unarchived.ends;
         if is_doubted {
             progress(
                 "the database may have failed over since the cluster last used it. If it has lost commits, the last \
@@ -195,9 +205,11 @@ impl Wals {
             return Ok(Some(absence(wal, state)));
         };
         let mut is_intact = true;
-        // All that a session has logged or opened precedes its end in the metadata log.
         if wal.is_live {
             wal.scan(store, &log, |group| is_intact &= unarchived.push(wal.session, group)).await?;
+        } else if state.open_count(wal.session) > 0 {
+            // All that a session has logged or opened precedes its end in the metadata log.
+            wal.scan(store, &log, |group| unarchived.note_ends(group)).await?;
         }
         Ok((!is_intact).then(|| wal.damage("changes to the metadata may be lost").to_string()))
     }

@@ -58,7 +58,8 @@ fn key_grants(file: &KeyFile) -> Vec<Grant> {
 
 /// Replaces the keys of a record with those that were loaded last.
 pub fn record_keys(file: &KeyFile, record: &mut StartRecord) {
-    record.credentials.remove(JWT_KEY);
+    // A missing entry would let a standby keep all of its keys.
+    record.credentials.insert(JWT_KEY.to_owned(), Default::default());
     for grant in key_grants(file) {
         grant.add_to(record);
     }
@@ -68,7 +69,7 @@ impl Credentials {
     /// Everything that gives access to this process, and that is not in the metadata.
     pub fn grants(&self, settings: &Settings) -> Vec<Grant> {
         let mut grants = Vec::from_iter(self.app_tokens.iter().map(|token| Grant::new(APP_TOKEN, token)));
-        if !self.is_admin_locked {
+        if !self.is_admin_generated {
             grants.extend(self.admin_token.iter().map(|token| Grant::new(ADMIN_TOKEN, token)));
         }
         grants.extend(self.admin_read_token.iter().map(|token| Grant::new(ADMIN_READ_TOKEN, token)));
@@ -129,8 +130,7 @@ impl Credentials {
         self.is_admin_public &= !dropped.contains(&PUBLIC_ADMIN);
         if dropped.contains(&ADMIN_TOKEN) {
             // Without any token, the admin API would be open.
-            self.admin_token = Some(format!("{:032x}{:032x}", env.entropy.u128(), env.entropy.u128()));
-            self.is_admin_locked = true;
+            self.generate_admin_token(env, &settings.node.data);
         }
 
         // The application would get 401 and give up, whereas it retries a 503.

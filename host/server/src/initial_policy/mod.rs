@@ -35,7 +35,7 @@ fn has_had_policy(view: &View) -> bool {
 
 /// A cluster of an earlier release may have served without ever activating a policy.
 fn is_new(view: &View) -> bool {
-    !has_had_policy(view) && view.next_stream_id() == StreamId(1)
+    !has_had_policy(view) && view.next_stream_from(StreamId(0)).is_none()
 }
 
 async fn validate(

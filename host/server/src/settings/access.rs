@@ -1,6 +1,7 @@
 //! The `serve` flags for access control.
 
 use super::flags::as_duration;
+use super::is_loopback;
 use crate::config::{ConfigError, duration, show_duration, size};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
@@ -27,10 +28,11 @@ enum AuthMode {
 /// Field names are the keys of `--dump-config`.
 #[derive(Args, Clone, Debug, Serialize)]
 pub struct AuthFlags {
-    /// Whether the client listener requires credentials. Use the same value on every node. With --single, the
-    /// default is `required`.
-    #[arg(long, env = "HEADWATER_AUTH", value_enum, default_value = "none")]
-    auth: AuthMode,
+    /// Whether the client listener requires credentials. Use the same value on every node. Without this flag, the node
+    /// is local only: it must listen on loopback, and refuses other host names and the pages of other sites. With
+    /// --single, the default is `required`.
+    #[arg(long, env = "HEADWATER_AUTH", value_enum)]
+    auth: Option<AuthMode>,
     /// File containing the app token, which allows every stream operation and no admin request. Defaults to the token
     /// in HEADWATER_APP_TOKEN. Requires --auth required and at least 32 characters. Use the same token on every node.
     #[arg(long, env = "HEADWATER_APP_TOKEN_FILE", hide_env_values = true, value_name = "FILE")]
@@ -69,17 +71,18 @@ pub struct AuthFlags {
     #[arg(long, env = "HEADWATER_AUTH_MAX_STALENESS", value_name = "TIME", default_value = "4s", value_parser = duration)]
     #[serde(serialize_with = "as_duration")]
     auth_max_staleness: Duration,
-    /// Origin of the web pages that may read responses, such as https://app.example. Can be repeated.
-    #[arg(long, env = "HEADWATER_CORS_ORIGIN", value_name = "ORIGIN", default_value = "*", value_delimiter = ',', value_parser = headwater_node_http::parse_origin)]
+    /// Origin of the web pages that may read responses, such as https://app.example. Can be repeated. The default is
+    /// `*` with --auth, and otherwise the loopback origins.
+    #[arg(long, env = "HEADWATER_CORS_ORIGIN", value_name = "ORIGIN", value_delimiter = ',', value_parser = headwater_node_http::parse_origin)]
     cors_origin: Vec<String>,
-    /// Refuse requests whose Host or Origin is neither loopback nor named by --cors-origin. For `headwater dev`.
+    /// Generate no admin token, even with --auth required. For `headwater dev`.
     #[arg(long, hide = true)]
     #[serde(skip)]
-    loopback_only: bool,
+    no_admin_token: bool,
 }
 
 impl AuthFlags {
-    pub(crate) fn check(&self) -> Result<(), ConfigError> {
+    pub(crate) fn check(&self, listen: SocketAddr) -> Result<(), ConfigError> {
         let invalid = |message: &str| Err(ConfigError(message.to_owned()));
         let jwt = [self.jwks.is_some(), self.jwt_issuer.is_some(), self.jwt_audience.is_some()];
         if jwt.contains(&true) && jwt.contains(&false) {
@@ -91,7 +94,7 @@ impl AuthFlags {
             ("--token-request-rate", self.token_request_rate.is_some()),
             ("--token-byte-rate", self.token_byte_rate.is_some()),
         ];
-        if let Some((flag, _)) = dependent.iter().find(|(_, is_set)| *is_set && self.auth == AuthMode::None) {
+        if let Some((flag, _)) = dependent.iter().find(|(_, is_set)| *is_set && !self.is_required()) {
             return invalid(&format!("{flag} has no effect without --auth required"));
         }
         if self.auth_max_staleness < MIN_STALENESS {
@@ -103,18 +106,30 @@ impl AuthFlags {
         if self.cors_origin.len() > 1 && self.allows_any_origin() {
             return invalid("--cors-origin `*` cannot be combined with other origins");
         }
+        if self.auth.is_none() && !is_loopback(listen) {
+            return invalid(&format!(
+                "the client listener {listen} is not on a loopback address: set --auth required (HEADWATER_AUTH), \
+                 or listen on 127.0.0.1. To let anyone who reaches it read, write and delete every stream, set \
+                 --auth none"
+            ));
+        }
         Ok(())
     }
 
-    pub(super) fn is_required(&self) -> bool {
-        self.auth == AuthMode::Required
+    pub(crate) fn is_required(&self) -> bool {
+        self.auth == Some(AuthMode::Required)
+    }
+
+    /// Whether the admin API needs a token even on loopback, because it can create tokens for every stream.
+    pub(crate) fn needs_admin_token(&self) -> bool {
+        self.is_required() && !self.no_admin_token
     }
 
     pub(super) fn has_jwks(&self) -> bool {
         self.jwks.is_some()
     }
 
-    /// `None` with `--auth none`. Has no app tokens yet.
+    /// `None` without `--auth required`. Has no app tokens yet.
     pub(crate) fn options(&self, is_single_node: bool) -> Option<Options> {
         let jwt = || {
             let (issuer, audience) = self.jwt_issuer.clone().zip(self.jwt_audience.clone())?;
@@ -136,30 +151,14 @@ impl AuthFlags {
     }
 
     /// `None` if every origin is allowed.
-    pub(super) fn cors_origins(&self, is_explicit: bool) -> Option<Vec<String>> {
-        if self.loopback_only && !is_explicit {
-            return Some(Vec::new());
-        }
-        (!self.allows_any_origin()).then(|| self.cors_origin.clone())
+    pub(super) fn cors_origins(&self) -> Option<Vec<String>> {
+        let is_any_by_default = self.auth.is_some() && self.cors_origin.is_empty();
+        (!is_any_by_default && !self.allows_any_origin()).then(|| self.cors_origin.clone())
     }
 
-    pub(super) fn is_loopback_only(&self, has_explicit_origins: bool) -> bool {
-        self.loopback_only && self.cors_origins(has_explicit_origins).is_some()
-    }
-
-    /// Whether other machines can use a client listener at this address without credentials.
-    pub(crate) fn is_open(&self, listen: SocketAddr) -> bool {
-        self.auth == AuthMode::None && !listen.ip().to_canonical().is_loopback()
-    }
-
-    pub(crate) fn warn_if_open(&self, listen: SocketAddr) {
-        if self.is_open(listen) {
-            tracing::warn!(
-                %listen,
-                "the client listener is not on loopback and has no authentication: anyone who reaches it can \
-                 read, write and delete every stream; set --auth required"
-            );
-        }
+    /// Whether the client listener refuses other host names and the pages of other sites.
+    pub(super) fn is_local_only(&self) -> bool {
+        self.auth.is_none() && !self.allows_any_origin()
     }
 }
 
@@ -189,6 +188,28 @@ mod tests {
             let flags: Vec<_> = flags.split(' ').collect();
             let error = settings(config.clone(), &flags).and_then(|settings| settings.check()).unwrap_err();
             assert!(error.0.contains(flags[0]), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_listener_beyond_loopback_needs_a_choice() {
+        let check = |listen: &str, flags: &[&str]| {
+            let mut config = ServeConfig::local(NodeId(1), "/data", "memory://");
+            config.listen = listen.parse().unwrap();
+            config.advertise = Some("http://node.example".to_owned());
+            settings(config, flags).unwrap().check()
+        };
+
+        for listen in ["0.0.0.0:1", "[::]:1", "10.0.0.1:1", "[fd00::1]:1", "[::ffff:10.0.0.1]:1"] {
+            for flags in [&[][..], &["--cors-origin=*"], &["--allow-listing"]] {
+                let error = check(listen, flags).unwrap_err();
+                assert!(error.0.contains("--auth required") && error.0.contains("--auth none"), "{error}");
+            }
+            check(listen, &["--auth=none"]).unwrap();
+            check(listen, &["--auth=required"]).unwrap();
+        }
+        for listen in ["127.0.0.1:1", "127.8.0.1:1", "[::1]:1", "[::ffff:127.0.0.1]:1"] {
+            check(listen, &[]).unwrap();
         }
     }
 }

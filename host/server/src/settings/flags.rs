@@ -33,8 +33,8 @@ pub struct NodeFlags {
     /// Capacity weight, applied when the node first registers. A node with 0 slots is assigned no streams.
     #[arg(long, env = "HEADWATER_SLOTS", value_name = "N", default_value_t = 1)]
     pub slots: u32,
-    /// Comma-separated labels, applied when the node first registers. Can be repeated. An item without `=`
-    /// continues the previous value.
+    /// Comma-separated labels. Can be repeated. An item without `=` continues the previous value. A new or changed
+    /// label applies at the next start, and an unchanged one never undoes `headwater label`.
     #[arg(long, env = "HEADWATER_LABEL", value_name = "K=V", value_parser = label_list)]
     #[serde(rename = "labels", serialize_with = "as_labels")]
     pub label: Vec<LabelList>,
@@ -46,11 +46,11 @@ pub struct NodeFlags {
 pub struct StorageFlags {
     /// Shared store: ./path, file:///path, s3://bucket/prefix, az://container/prefix, gs://bucket/prefix,
     /// postgres://user@host/database, or memory:// (single node, not persistent).
-    #[arg(long, env = "HEADWATER_STORE", value_name = "URL", value_parser = crate::input::store_url)]
+    #[arg(long, env = "HEADWATER_STORE", hide_env_values = true, value_name = "URL", value_parser = crate::input::store_url)]
     pub store: String,
     /// Separate store for this node's write-ahead log, such as a database with lower latency than --store. Every
     /// node must be able to reach it. Change it by rolling restart.
-    #[arg(long, env = "HEADWATER_WAL_STORE", value_name = "URL", value_parser = crate::input::store_url)]
+    #[arg(long, env = "HEADWATER_WAL_STORE", hide_env_values = true, value_name = "URL", value_parser = crate::input::store_url)]
     pub wal_store: Option<String>,
     /// Write-ahead log format on a file:// store.
     #[arg(long, env = "HEADWATER_WAL_FORM", value_enum, default_value_t)]
@@ -138,7 +138,8 @@ pub struct AdminFlags {
     #[arg(long, env = "HEADWATER_ADMIN", value_name = "ADDR", default_value = "127.0.0.1:4537", value_parser = listen)]
     pub admin: SocketAddr,
     /// File containing the bearer token for the admin API. Defaults to the token in HEADWATER_ADMIN_TOKEN.
-    /// Required unless --admin is a loopback address.
+    /// Required, with at least 32 characters, unless --admin is a loopback address. Without one, a node with --auth
+    /// required generates the file `admin-token` in its data directory.
     #[arg(long, env = "HEADWATER_ADMIN_TOKEN_FILE", hide_env_values = true, value_name = "FILE")]
     pub admin_token_file: Option<PathBuf>,
     /// File containing a bearer token for GET requests to the admin API. Defaults to the token in
@@ -200,7 +201,7 @@ pub struct ClusterFlags {
     #[serde(serialize_with = "optional_duration")]
     pub peer_rtt: Option<Duration>,
     /// File containing the secret shared by all nodes. Defaults to the secret in HEADWATER_CLUSTER_SECRET.
-    /// Required unless --peer is a loopback address.
+    /// Required, with at least 32 characters, unless --peer is a loopback address.
     #[arg(long, env = "HEADWATER_CLUSTER_SECRET_FILE", hide_env_values = true, value_name = "FILE")]
     pub cluster_secret_file: Option<PathBuf>,
     /// File containing a second cluster secret, which is accepted but not sent. For rotating the secret by
@@ -233,21 +234,18 @@ pub struct Explicit {
     pub voters: bool,
     /// `--single` then starts without a credential.
     pub auth: bool,
-    /// A `*` then lifts `--loopback-only`.
-    pub cors_origin: bool,
     /// A temporary directory is then no reason for a warning.
     pub data: bool,
 }
 
 impl FromArgMatches for Explicit {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Explicit, clap::Error> {
-        let is_set = |flag| matches.value_source(flag) != Some(ValueSource::DefaultValue);
+        let is_set = |flag| matches.value_source(flag).is_some_and(|it| it != ValueSource::DefaultValue);
         Ok(Explicit {
             evict_after: is_set("evict_after"),
             idle_close: is_set("idle_close"),
             voters: is_set("voters"),
             auth: is_set("auth"),
-            cors_origin: is_set("cors_origin"),
             data: is_set("data"),
         })
     }

@@ -108,6 +108,7 @@ impl Settings {
         dump["failover"] = serde_json::to_value(self.failover())?;
         dump["finished_close"] = headwater_node_api::values::show_duration(self.finished_close()).into();
         dump["voters"] = self.voters().into();
+        dump["cors_origin"] = self.access.cors_origins().unwrap_or_else(|| vec!["*".to_owned()]).into();
         dump["memory_limit"] = self.process.memory_limit.dump(env);
         secrets::hide_misplaced(env, &mut dump);
         Ok(dump)
@@ -178,7 +179,7 @@ impl Settings {
         raft_heartbeat(self.cluster.evict_after, self.cluster.peer_rtt)?;
         addresses::by_name(&self.client.advertise_named)?;
         self.tls.check(self.client.advertise.as_deref())?;
-        self.access.check()?;
+        self.access.check(self.client.listen)?;
         if self.storage.wal_interval > Some(MAX_WAL_INTERVAL) {
             return invalid(format!("--wal-interval must be at most {}", show_duration(MAX_WAL_INTERVAL)));
         }
@@ -261,8 +262,8 @@ impl Settings {
             max_live: client.max_live,
             long_poll: client.long_poll,
             sse_life: client.sse_life,
-            cors_origins: self.access.cors_origins(self.explicit.cors_origin),
-            loopback_only: self.access.is_loopback_only(self.explicit.cors_origin),
+            cors_origins: self.access.cors_origins(),
+            loopback_only: self.access.is_local_only(),
             allow_listing: self.access.allow_listing,
         }
     }
@@ -303,6 +304,10 @@ fn max_connections(configured: Option<usize>) -> usize {
         }
         wanted => wanted.unwrap_or(most),
     }
+}
+
+fn is_loopback(listener: SocketAddr) -> bool {
+    listener.ip().to_canonical().is_loopback()
 }
 
 fn invalid<T>(message: impl Into<String>) -> Result<T, ConfigError> {

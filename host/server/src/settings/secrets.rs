@@ -1,6 +1,6 @@
 //! Which secrets the settings name, and which they need.
 
-use super::{Settings, invalid};
+use super::{Settings, invalid, is_loopback};
 use crate::config::ConfigError;
 use crate::secret::{self, Secret};
 use headwater_env::Env;
@@ -35,9 +35,26 @@ impl Settings {
         self.secret_file(secret).is_some() || self.secrets.get(secret).is_some()
     }
 
+    /// Whether the secret protects a listener that other machines may reach.
+    pub(crate) fn is_exposed(&self, secret: Secret) -> bool {
+        let is_beyond_loopback = match secret {
+            Secret::Cluster | Secret::SecondaryCluster => !is_loopback(self.cluster.peer),
+            Secret::AdminToken | Secret::AdminReadToken => {
+                self.admin.public_admin || !is_loopback(self.admin.admin)
+            }
+            Secret::AppToken | Secret::SecondaryAppToken => true,
+        };
+        is_beyond_loopback || self.mode().is_container()
+    }
+
+    /// Rejects the secrets that a start would reject. Skips unreadable files, which may exist only where the node runs.
+    pub fn check_secret_values(&self, env: &Env) -> Result<(), ConfigError> {
+        crate::credentials::check_readable(self, env)
+    }
+
     /// Checks that every listener has the secret that it needs, and that every secret has an effect.
     pub(super) fn check_secrets(&self) -> Result<(), ConfigError> {
-        if !self.cluster.peer.ip().is_loopback() && !self.has(Secret::Cluster) {
+        if !is_loopback(self.cluster.peer) && !self.has(Secret::Cluster) {
             let others = if self.mode().is_container() { "in every deployment" } else { "on every node" };
             return invalid(format!(
                 "the peer listener {} is not on a loopback address: set --cluster-secret-file or \
@@ -45,7 +62,7 @@ impl Settings {
                 self.cluster.peer
             ));
         }
-        if !self.admin.admin.ip().is_loopback() && !self.has(Secret::AdminToken) {
+        if !is_loopback(self.admin.admin) && !self.has(Secret::AdminToken) {
             return invalid(format!(
                 "the admin listener {} is not on a loopback address: set --admin-token-file \
                  or HEADWATER_ADMIN_TOKEN, or listen on 127.0.0.1",

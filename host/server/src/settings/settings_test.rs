@@ -56,7 +56,8 @@ fn wildcards_are_rejected_before_binding() {
     for url in ["http://0.0.0.0:4437", "http://[::]:4437", "http://:4437", "http://h:1/p"] {
         assert!(parse(&["--advertise", url]).is_err(), "{url}");
     }
-    let config = parse(&["--listen", "0.0.0.0:4437", "--advertise", "http://n1:4437"]).unwrap();
+    let config =
+        parse(&["--listen", "0.0.0.0:4437", "--advertise", "http://n1:4437", "--auth=none"]).unwrap();
     assert_eq!(config.advertise_for(config.client.listen).unwrap(), "http://n1:4437");
 }
 
@@ -139,7 +140,12 @@ fn help_lists_the_limits() {
 fn defaults_match_the_frontend() {
     let frontend = parse(&[]).unwrap().frontend();
     let max_connections = max_connections(None);
-    assert_eq!(frontend, headwater_node_http::Settings { max_connections, ..Default::default() });
+    let local_only = headwater_node_http::Settings {
+        cors_origins: Some(Vec::new()),
+        loopback_only: true,
+        ..Default::default()
+    };
+    assert_eq!(frontend, headwater_node_http::Settings { max_connections, ..local_only });
 }
 
 #[test]

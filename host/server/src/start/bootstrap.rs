@@ -40,13 +40,13 @@ pub enum BootstrapError {
     /// The store was emptied, or is another one.
     #[error(
         "the data directory belongs to cluster {0}, but the store holds no cluster: it is the wrong \
-         store or was emptied. Check --store, or empty the data directory to bootstrap a new cluster"
+         store or was emptied. Check --store, or set --data to a new, empty directory to bootstrap a new cluster"
     )]
     StoreWithoutCluster(ClusterId),
     /// `memory://` and a directory of an earlier process.
     #[error(
-        "cannot reuse a data directory with memory://, which loses its data on exit; empty the data \
-         directory or use a persistent store"
+        "cannot reuse a data directory with memory://, which loses its data on exit; set --data to a new, \
+         empty directory, or use a persistent store"
     )]
     NothingKept,
     /// `--join` was given, but the store has no cluster.

@@ -389,8 +389,8 @@ impl Preparation<'_> {
             }
             Refusal::EmptyStore(own) => BootstrapError::StoreWithoutCluster(own).into(),
             Refusal::Damaged => StartFailure::NotRestored(anyhow::anyhow!(
-                "the data directory is damaged, and the store holds no cluster to restore. Check --store, or empty \
-                 the data directory to bootstrap a new cluster"
+                "the data directory is damaged, and the store holds no cluster to restore. Check --store, or set \
+                 --data to a new, empty directory to bootstrap a new cluster"
             )),
             Refusal::Preempted => StartFailure::Preempted,
         }

@@ -85,6 +85,7 @@ pub(crate) async fn run_stages(
     // Lock the data directory, and respond to probes from here on.
     let peer_env = credentials.tls.peer_env(&resolving_env);
     let (dir, is_damaged) = open_directory(&peer_env, &settings, retry_reason)?;
+    credentials.save_admin_token(&env, &settings.node.data)?;
     let policies = Arc::new(open_policies(&env, &settings.node.data)?);
     let nonce = env.entropy.u128();
     let mut tasks = JoinSet::new();
@@ -165,13 +166,8 @@ fn assemble(startup: Startup, products: Products, origin: Origin) -> Node {
         lock: member.lock,
         nonce,
     });
-    for (name, reason) in credentials.weak {
-        parts.notices.weak_secret(name, reason);
-    }
+    parts.notices.set_secondary_secret_flaw(credentials.secondary_flaw);
     parts.notices.set_temporary_data(parts.settings.temporary_data.clone());
-    if parts.settings.access.is_open(parts.settings.client.listen) {
-        parts.notices.open_listener(parts.settings.client.listen);
-    }
 
     let archiver = Archiver::new(storage.archive, parts.metadata.clone());
     let audit = Audit::new(parts.clone(), archiver.clone(), generation);
@@ -392,6 +388,7 @@ impl Startup {
             metadata: None,
             subscriptions: None,
             diagnosis: None,
+            requires_tokens: settings.access.is_required(),
         };
         headwater_node_peer::register(&transport, Arc::new(service), watermarks.clone());
         headwater_node_http::register_starting(&transport);

@@ -1,6 +1,6 @@
 //! The Azure Blob Storage backend, configured by `AZURE_*` variables.
 
-use super::settings::{Variable, check_url, client_options, variables};
+use super::settings::{Variable, check_agreement, check_url, client_options, variables};
 use super::{Connector, Provider, Refresher, Settings, no_retries};
 use crate::error::diagnosis::{Remedies, describe_for};
 use object_store::azure::{AzureConfigKey as Key, MicrosoftAzureBuilder};
@@ -76,6 +76,7 @@ fn builder(settings: Settings) -> Result<MicrosoftAzureBuilder, String> {
             .map(|(_, value)| ((*name).to_owned(), value.clone()))
     });
     let variables: Vec<Variable<Key>> = variables("azure_", aliased.chain(settings.clone())).collect();
+    check_agreement(&variables, &Key::Endpoint)?;
     let allow_http = variables.iter().rfind(|it| it.key == Key::Client(ClientConfigKey::AllowHttp));
     let allow_http = allow_http.map(|it| it.value.clone());
 

@@ -63,16 +63,11 @@ pub(crate) fn open(
         Provider::S3 | Provider::Google => "missing bucket name",
     })?;
 
-    if url.authority() != name || url.query().is_some() {
-        if provider != Provider::S3 {
-            return Err("expected only a name and a prefix; set the account, endpoint and credentials in \
-                        environment variables"
-                .into());
-        }
-        // Released versions accept these parts of an s3:// URL.
-        tracing::warn!(
-            "ignoring the port or query of the store URL; set AWS_ENDPOINT and AWS_REGION instead"
-        );
+    // Earlier releases ignored these parts of an s3:// URL, and may have recorded it as a WAL store.
+    if provider != Provider::S3 && (url.authority() != name || url.query().is_some()) {
+        return Err("expected only a name and a prefix; set the account, endpoint and credentials in \
+                    environment variables"
+            .into());
     }
 
     let open = match provider {

@@ -43,6 +43,16 @@ pub(super) fn variables<Key: FromStr>(
     })
 }
 
+/// Fails if two spellings of a variable disagree. The order of the environment would choose between them.
+pub(super) fn check_agreement<Key: PartialEq>(variables: &[Variable<Key>], key: &Key) -> Result<(), String> {
+    let mut spellings = variables.iter().filter(|variable| variable.key == *key);
+    let Some(first) = spellings.next() else { return Ok(()) };
+    match spellings.find(|other| other.value.trim_end_matches('/') != first.value.trim_end_matches('/')) {
+        Some(other) => Err(format!("{} and {} differ; set only one of them", first.name, other.name)),
+        None => Ok(()),
+    }
+}
+
 /// Our timeouts scale with request size. With the library's fixed timeout, a large upload on a slow link would
 /// never finish.
 pub(super) fn client_options() -> ClientOptions {

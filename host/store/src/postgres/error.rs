@@ -11,6 +11,9 @@ pub(super) const STORE: &str = "PostgreSQL";
 pub(crate) const NETWORK_REMEDY: &str =
     "check that PostgreSQL and its synchronous standbys are running, and the host and port in the store URL";
 const PRIMARY_REMEDY: &str = "connect to the primary, with default_transaction_read_only off";
+const SCHEMA_REMEDY: &str =
+    "create the schema and grant the user USAGE and CREATE on it, or set table=SCHEMA.NAME";
+const LOCATION_REMEDY: &str = "write the location in full, as in postgres://USER@HOST:PORT/DATABASE";
 
 /// Fragments of the driver's errors. The server translates its messages, so they are matched by SQLSTATE. PgBouncer
 /// has one code for everything.
@@ -30,11 +33,7 @@ const DIAGNOSES: &[(&[&str], FailureKind, &str)] = &[
         FailureKind::LoginRejected,
         "check the user, sslmode and sslcert in the store URL, and the server's pg_hba.conf",
     ),
-    (
-        &["3F000"],
-        FailureKind::Other,
-        "create the schema and grant the user USAGE and CREATE on it, or set table=SCHEMA.NAME",
-    ),
+    (&["3F000"], FailureKind::Other, SCHEMA_REMEDY),
     (
         &["42501"],
         FailureKind::Other,
@@ -94,6 +93,10 @@ pub(super) enum Error {
     Replaced,
     #[error("the server is not the one to which the statement is pinned")]
     NotPinnedServer,
+    #[error("the search_path has no schema in which to create the table")]
+    NoSchema,
+    #[error("the table is missing and is not created, because {0}")]
+    DoubtfulLocation(&'static str),
     #[error("commits are not durable: {0}")]
     NotDurable(String),
     #[error("{0}")]
@@ -130,6 +133,8 @@ impl Error {
             Error::FormerPrimary => {
                 (FailureKind::Other, Some("make the store URL lead to the promoted server"))
             }
+            Error::NoSchema => (FailureKind::Other, Some(SCHEMA_REMEDY)),
+            Error::DoubtfulLocation(_) => (FailureKind::Other, Some(LOCATION_REMEDY)),
             Error::NotDurable(_) => (FailureKind::NotDurable, None),
             Error::Replaced | Error::NotPinnedServer | Error::Other(_) => (FailureKind::Other, None),
         };

@@ -25,7 +25,8 @@ pub fn connection_string(input: &[u8]) {
     if !text.contains(SECRET) {
         let url = format!("postgres://me:{SECRET}{text}@db/streams");
         let error = check_no_secrets(&url).and_then(|()| Settings::parse(&url, &BTreeMap::new()).map(drop));
-        let shown = error.map_err(|error| format!("{}: {}", redact::url(&url), redact::quoted(&error, &url)));
+        let shown =
+            error.map_err(|error| format!("{}: {}", redact::store(&url), redact::quoted(&error, &url)));
         assert!(shown.as_ref().is_err_and(|shown| !shown.contains(SECRET)), "{url}: {shown:?}");
     }
 }

@@ -5,7 +5,7 @@
 //!
 //! - `url`, `settings`, `password`, `tls`: how to connect
 //! - `connection`, `primary`, `pool`: connections, the server that they lead to, and abandoned statements
-//! - `table`, `vacuum`: the statements
+//! - `schema`, `table`, `vacuum`: where the table is, and the statements on it
 //! - `error`, `warnings`: messages and remedies
 
 mod connection;
@@ -14,6 +14,7 @@ pub(crate) mod fuzz;
 mod password;
 mod pool;
 mod primary;
+mod schema;
 mod settings;
 mod table;
 mod tls;

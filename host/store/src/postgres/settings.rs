@@ -24,8 +24,11 @@ pub(super) struct Settings {
     pub endpoints: Vec<Endpoint>,
     pub user: String,
     pub database: String,
-    /// Quoted for SQL, with its schema if one was given.
+    /// Set if the URL has `table=SCHEMA.NAME`.
+    pub schema: Option<String>,
     pub table: String,
+    /// Why a missing table may be elsewhere, so that none is created.
+    pub location_doubt: Option<&'static str>,
     pub password: Password,
     pub tls: Tls,
     pub connect_timeout: Duration,
@@ -115,6 +118,20 @@ impl Source<'_> {
         hosts.iter().enumerate().map(endpoint).collect()
     }
 
+    /// A URL without a host leaves the location to the variables. Beside any other, they may be meant for another
+    /// program.
+    fn location_doubt(&self) -> Option<&'static str> {
+        let names_host = self.part("host").or(self.part("hostaddr")).is_some();
+        let has_other_port = self.variable("PGPORT").is_some_and(|port| port.parse() != Ok(DEFAULT_PORT));
+        if self.part("dbname").is_none() && (names_host || self.variable("PGDATABASE").is_none()) {
+            Some("the store URL does not name the database")
+        } else if names_host && self.part("port").is_none() && has_other_port {
+            Some("PGPORT has chosen the port")
+        } else {
+            None
+        }
+    }
+
     fn config(&self) -> Result<Config, String> {
         let mut config = Config::new();
         let name = self.get("application_name", "PGAPPNAME").or(self.part("fallback_application_name"));
@@ -167,11 +184,14 @@ impl Settings {
 
         let user =
             source.require("user", "user", "PGUSER").or_else(|error| source.variable("USER").ok_or(error))?;
+        let (schema, table) = split_table(source.part("table").unwrap_or("headwater"))?;
         Ok(Settings {
             endpoints,
             user: user.to_owned(),
             database: source.get("dbname", "PGDATABASE").unwrap_or(user).to_owned(),
-            table: quote_table(source.part("table").unwrap_or("headwater"))?,
+            schema: schema.map(str::to_owned),
+            table: table.to_owned(),
+            location_doubt: source.location_doubt(),
             password,
             tls,
             connect_timeout: source.seconds("connect_timeout", CONNECT_TIMEOUT)?,
@@ -203,7 +223,7 @@ impl fmt::Display for Settings {
     }
 }
 
-fn quote_table(name: &str) -> Result<String, String> {
+fn split_table(name: &str) -> Result<(Option<&str>, &str), String> {
     let is_valid = |part: &str| {
         (1..=MAX_NAME_BYTES).contains(&part.len())
             && part.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'-'))
@@ -213,7 +233,7 @@ fn quote_table(name: &str) -> Result<String, String> {
             "table must be NAME or SCHEMA.NAME, each of up to {MAX_NAME_BYTES} lowercase letters, digits, _ and -"
         ));
     }
-    Ok(format!("\"{}\"", name.replace('.', "\".\"")))
+    Ok(name.split_once('.').map_or((None, name), |(schema, table)| (Some(schema), table)))
 }
 
 #[cfg(test)]
@@ -229,18 +249,37 @@ mod tests {
     fn the_url_takes_precedence_over_variables() {
         let variables = [("PGHOST", "other"), ("PGPORT", "7\n"), ("PGUSER", "you"), ("PGDATABASE", "yours")];
         for (url, expected) in [
-            ("postgres://me@db:1/mine", r#"me mine at db:1 "headwater""#),
-            ("postgresql://", r#"you yours at other:7 "headwater""#),
-            ("postgresql://me@/mine", r#"me mine at other:7 "headwater""#),
-            ("postgres://me%40a@[::1]/my%20db/?table=a.b-c", r#"me@a my db at ::1:7 "a"."b-c""#),
-            ("postgres:///mine?host=/run/a+b&user=me&port=2", r#"me mine at /run/a+b:2 "headwater""#),
-            ("postgres://%2Frun%2Fdb/mine", r#"you mine at /run/db:7 "headwater""#),
-            ("postgres://a:1,[::1]:2,c?dbname=mine", r#"you mine at a:1,::1:2,c:5432 "headwater""#),
-            ("postgres://?host=a,b&port=3", r#"you yours at a:3,b:3 "headwater""#),
+            ("postgres://me@db:1/mine", "me mine at db:1 .headwater"),
+            ("postgresql://", "you yours at other:7 .headwater"),
+            ("postgresql://me@/mine", "me mine at other:7 .headwater"),
+            ("postgres://me%40a@[::1]/my%20db/?table=a.b-c", "me@a my db at ::1:7 a.b-c"),
+            ("postgres:///mine?host=/run/a+b&user=me&port=2", "me mine at /run/a+b:2 .headwater"),
+            ("postgres://%2Frun%2Fdb/mine", "you mine at /run/db:7 .headwater"),
+            ("postgres://a:1,[::1]:2,c?dbname=mine", "you mine at a:1,::1:2,c:5432 .headwater"),
+            ("postgres://?host=a,b&port=3", "you yours at a:3,b:3 .headwater"),
         ] {
             let settings = parse(url, &variables).unwrap();
-            let found = format!("{} {settings} {}", settings.user, settings.table);
+            let schema = settings.schema.as_deref().unwrap_or_default();
+            let found = format!("{} {settings} {schema}.{}", settings.user, settings.table);
             assert_eq!(found.replace("PostgreSQL database ", ""), expected);
+        }
+    }
+
+    #[test]
+    fn a_location_is_doubted_if_a_default_or_a_stray_variable_has_chosen_it() {
+        for (url, variable, is_doubted) in [
+            ("postgres://me@db/mine", ("PGDATABASE", "yours"), false),
+            ("postgres://me@db/mine", ("PGPORT", "5432"), false),
+            ("postgres://me@db:1/mine", ("PGPORT", "7"), false),
+            ("postgres://", ("PGDATABASE", "yours"), false),
+            ("postgres:///mine", ("PGPORT", "7"), false),
+            ("postgres://me@db/mine", ("PGPORT", "7"), true),
+            ("postgres://me@db", ("PGDATABASE", "yours"), true),
+            ("postgres://me@db", ("PGPORT", "5432"), true),
+            ("postgres://", ("PGPORT", "5432"), true),
+        ] {
+            let settings = parse(url, &[("PGHOST", "other"), ("PGUSER", "you"), variable]).unwrap();
+            assert_eq!(settings.location_doubt.is_some(), is_doubted, "{url} with {variable:?}");
         }
     }
 

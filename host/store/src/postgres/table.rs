@@ -4,6 +4,7 @@ use super::connection::Parameters;
 use super::error::Error;
 use super::pool::{Lane, Pool};
 use super::primary::STARTED;
+use super::schema::{self, Schema, literal, qualify};
 use super::settings::Settings;
 use super::vacuum::Vacuum;
 use crate::backend::database::Server;
@@ -12,10 +13,7 @@ use headwater_env::Env;
 use object_store::PutPayload;
 use object_store::path::Path;
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use tokio_postgres::Row;
-use tokio_postgres::error::SqlState;
+use std::sync::{Arc, OnceLock};
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 
 /// A value and its message must stay below 1 GiB.
@@ -36,59 +34,57 @@ const OPTIONS: &str = "toast_tuple_target = 8160, vacuum_truncate = false, toast
 pub(super) struct Table {
     pub pool: Arc<Pool>,
     vacuum: Vacuum,
-    /// Until the table has been seen, it counts as empty and a write creates it. Later its absence is an error,
-    /// because a new table would lack the seals.
-    was_seen: AtomicBool,
+    /// Quoted for SQL, with its schema. Until the table has been seen, it counts as empty and a write creates it.
+    /// Later its absence is an error, because a new table would lack the seals.
+    name: OnceLock<String>,
 }
 
 impl Table {
     pub(super) fn new(settings: Settings, env: Env) -> Table {
         let pool = Arc::new(Pool::new(settings, env));
-        Table { vacuum: Vacuum::new(pool.clone()), pool, was_seen: AtomicBool::new(false) }
+        Table { vacuum: Vacuum::new(pool.clone()), pool, name: OnceLock::new() }
     }
 
     pub(super) fn settings(&self) -> &Settings {
         &self.pool.primary.settings
     }
 
-    fn name(&self) -> &str {
-        &self.settings().table
-    }
-
-    fn is_logged(&self) -> String {
-        format!("(SELECT relpersistence FROM pg_class WHERE oid = '{}'::regclass) = 'p'", self.name())
-    }
-
-    /// Runs a statement that has no effect on an empty table.
-    async fn query(
-        &self,
-        lane: Lane,
-        statement: &str,
-        parameters: Parameters<'_>,
-    ) -> Result<Vec<Row>, Error> {
-        let was_seen = self.was_seen.load(Relaxed);
-        match self.pool.query(lane, statement, parameters, 0).await {
-            Err(error) if !was_seen && error.code() == Some(&SqlState::UNDEFINED_TABLE) => Ok(Vec::new()),
-            result => result.inspect(|_| self.was_seen.store(true, Relaxed)),
+    /// `None` while the table does not exist.
+    async fn name(&self) -> Result<Option<&str>, Error> {
+        if self.name.get().is_none()
+            && let Schema::Found(schema) = Box::pin(schema::find(&self.pool)).await?
+        {
+            self.name.get_or_init(|| qualify(&schema, &self.settings().table));
         }
+        Ok(self.name.get().map(String::as_str))
     }
 
-    /// Creates the table unless it exists. Several processes may do so at once.
-    async fn create(&self) -> Result<(), Error> {
-        let name = self.name();
+    /// Creates the table unless it exists, and returns its name. Several processes may do so at once.
+    async fn create(&self) -> Result<&str, Error> {
+        let settings = self.settings();
+        let schema = match (schema::find(&self.pool).await?, settings.location_doubt) {
+            (Schema::Found(schema), _) => {
+                return Ok(self.name.get_or_init(|| qualify(&schema, &settings.table)));
+            }
+            (Schema::Empty(Some(schema)), None) => schema,
+            (Schema::Empty(_), Some(doubt)) => return Err(Error::DoubtfulLocation(doubt)),
+            (Schema::Empty(None), None) => return Err(Error::NoSchema),
+        };
+
+        let name = qualify(&schema, &settings.table);
         // Without compression, a range can be read by itself.
-        let create = format!(
-            "DO $$ BEGIN
-                IF to_regclass('{name}') IS NULL THEN
+        let block = format!(
+            "BEGIN
+                IF to_regclass({}) IS NULL THEN
                     CREATE TABLE {name} (key text COLLATE \"C\" PRIMARY KEY, contents bytea NOT NULL) WITH ({OPTIONS});
                     ALTER TABLE {name} ALTER contents SET STORAGE EXTERNAL;
                 END IF;
             EXCEPTION WHEN duplicate_table OR duplicate_object OR unique_violation THEN NULL;
-            END $$"
+            END",
+            literal(&name)
         );
-        self.pool.query(Lane::Other, &create, &[], 0).await?;
-        self.was_seen.store(true, Relaxed);
-        Ok(())
+        self.pool.query(Lane::Other, &format!("DO {}", literal(&block)), &[], 0).await?;
+        Ok(self.name.get_or_init(|| name))
     }
 
     /// Durably stores an object. Returns false if the key is taken.
@@ -99,12 +95,13 @@ impl Table {
         overwrite: bool,
         pin: Option<Server>,
     ) -> Result<bool, Error> {
-        if !self.was_seen.load(Relaxed) {
-            self.create().await?;
-        }
+        let name = match self.name.get() {
+            Some(name) => name.as_str(),
+            None => Box::pin(self.create()).await?,
+        };
 
-        let name = self.name();
-        let is_logged = self.is_logged();
+        let is_logged =
+            format!("(SELECT relpersistence FROM pg_class WHERE oid = {}::regclass) = 'p'", literal(name));
         let has_fsync = if self.settings().allows_fsync_off { "true" } else { HAS_FSYNC };
         let is_pinned_server = runs_on(pin);
         let action = if overwrite { "UPDATE SET contents = excluded.contents" } else { "NOTHING" };
@@ -121,12 +118,13 @@ impl Table {
             return Ok(true);
         }
 
+        let unlogged = literal(&format!("the table is unlogged; run ALTER TABLE {name} SET LOGGED"));
         let cause = format!(
             "SELECT CASE WHEN NOT {has_fsync} THEN 'fsync is off; turn it on, or add allow_fsync_off=true to the \
              store URL if the storage is durable without it' \
-             WHEN NOT {is_logged} THEN 'the table is unlogged; run ALTER TABLE {name} SET LOGGED' END, {STARTED}"
+             WHEN NOT {is_logged} THEN {unlogged} END, {STARTED}"
         );
-        let rows = self.query(lane, &cause, &[]).await?;
+        let rows = self.pool.query(lane, &cause, &[], 0).await?;
         let Some(row) = rows.first() else { return Ok(false) };
         self.check_server(row.try_get(1)?, pin)?;
 
@@ -147,22 +145,23 @@ impl Table {
 
     /// Locking the row makes a commit, which waits for all earlier ones to be replicated.
     pub(super) async fn flush(&self, key: &Path) -> Result<(), Error> {
-        let lock = format!("SELECT {SYNCHRONOUS} FROM {} WHERE key = $1 FOR KEY SHARE", self.name());
+        let Some(name) = self.name().await? else { return Ok(()) };
+        let lock = format!("SELECT {SYNCHRONOUS} FROM {name} WHERE key = $1 FOR KEY SHARE");
         let key: &str = key.as_ref();
-        self.query(lane_of(key), &lock, &[(&key, Type::TEXT)]).await.map(drop)
+        self.pool.query(lane_of(key), &lock, &[(&key, Type::TEXT)], 0).await.map(drop)
     }
 
     /// Returns the size of an object and up to `len` of its bytes. A negative `start` counts from the end.
     pub(super) async fn read(&self, key: &Path, start: i32, len: i32) -> Result<Option<(u64, Bytes)>, Error> {
+        let Some(name) = self.name().await? else { return Ok(None) };
         let select = format!(
             "SELECT pg_is_in_recovery(), length(contents), substring(contents FROM \
              CASE WHEN $2 < 0 THEN greatest(length(contents) + $2, 0) ELSE $2 END + 1 FOR $3), {STARTED} \
-             FROM (SELECT) AS one LEFT JOIN {} ON key = $1",
-            self.name()
+             FROM (SELECT) AS one LEFT JOIN {name} ON key = $1"
         );
         let key: &str = key.as_ref();
         let parameters: Parameters<'_> = &[(&key, Type::TEXT), (&start, Type::INT4), (&len, Type::INT4)];
-        let rows = self.query(lane_of(key), &select, parameters).await?;
+        let rows = self.pool.query(lane_of(key), &select, parameters, 0).await?;
         let Some(row) = rows.first() else { return Ok(None) };
         // A standby may not have the object yet, which would pass for the end of a WAL.
         if row.try_get::<_, bool>(0)? {
@@ -177,12 +176,13 @@ impl Table {
 
     /// Returns the keys and sizes of one page, in byte order.
     pub(super) async fn list(&self, from: &str, below: Option<&str>) -> Result<Vec<(String, u64)>, Error> {
+        let Some(name) = self.name().await? else { return Ok(Vec::new()) };
         let select = format!(
-            "SELECT key, length(contents) FROM {} WHERE key >= $1 AND ($2 IS NULL OR key < $2) \
-             ORDER BY key LIMIT {PAGE_KEYS}",
-            self.name()
+            "SELECT key, length(contents) FROM {name} WHERE key >= $1 AND ($2 IS NULL OR key < $2) \
+             ORDER BY key LIMIT {PAGE_KEYS}"
         );
-        let rows = self.query(Lane::Bulk, &select, &[(&from, Type::TEXT), (&below, Type::TEXT)]).await?;
+        let rows =
+            self.pool.query(Lane::Bulk, &select, &[(&from, Type::TEXT), (&below, Type::TEXT)], 0).await?;
         rows.iter()
             .map(|row| Ok((row.try_get(0)?, row.try_get::<_, i32>(1)?.unsigned_abs().into())))
             .collect()
@@ -190,30 +190,31 @@ impl Table {
 
     /// Returns those of the keys that have no row.
     pub(super) async fn missing(&self, keys: &[Path]) -> Result<Vec<Path>, Error> {
-        let select = format!("SELECT key FROM {} WHERE key = ANY($1)", self.name());
+        let Some(name) = self.name().await? else { return Ok(keys.to_vec()) };
+        let select = format!("SELECT key FROM {name} WHERE key = ANY($1)");
         let wanted: Vec<&str> = keys.iter().map(Path::as_ref).collect();
-        let rows = self.query(Lane::Other, &select, &[(&wanted, Type::TEXT_ARRAY)]).await?;
+        let rows = self.pool.query(Lane::Other, &select, &[(&wanted, Type::TEXT_ARRAY)], 0).await?;
 
         let found: BTreeSet<&str> = rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?;
         Ok(keys.iter().filter(|key| !found.contains(key.as_ref())).cloned().collect())
     }
 
     pub(super) async fn delete(&self, keys: &[Path], pin: Option<Server>) -> Result<(), Error> {
+        let Some(name) = self.name().await? else { return Ok(()) };
         // A delete on another server must not pass for one of objects that were gone already.
         let delete = format!(
-            "WITH deleted AS (DELETE FROM {} WHERE key = ANY($1) AND {} RETURNING length(contents) AS size) \
+            "WITH deleted AS (DELETE FROM {name} WHERE key = ANY($1) AND {} RETURNING length(contents) AS size) \
              SELECT {STARTED}, array(SELECT size FROM deleted)",
-            self.name(),
             runs_on(pin)
         );
         let keys: Vec<&str> = keys.iter().map(Path::as_ref).collect();
-        let rows = self.query(Lane::Bulk, &delete, &[(&keys, Type::TEXT_ARRAY)]).await;
+        let rows = self.pool.query(Lane::Bulk, &delete, &[(&keys, Type::TEXT_ARRAY)], 0).await;
         let rows = rows.inspect_err(|error| self.pool.report_refusal("delete objects", error))?;
         let Some(row) = rows.first() else { return Ok(()) };
         self.check_server(row.try_get(0)?, pin)?;
 
         for size in row.try_get::<_, Vec<i32>>(1)? {
-            self.vacuum.record_delete(size.unsigned_abs().into());
+            self.vacuum.record_delete(name, size.unsigned_abs().into());
         }
         Ok(())
     }

@@ -75,6 +75,15 @@ pub(crate) fn check_no_secrets(text: &str) -> Result<(), String> {
             "it must not hold a password; set PGPASSWORD, or PGPASSFILE to a file that holds it".into()
         );
     }
+
+    let location = text.split('?').next().unwrap_or_default();
+    let hosts = location.split('/').nth(2).and_then(|it| it.rsplit('@').next()).unwrap_or_default();
+    let has_valid_ports = hosts.split(',').all(|host| redact::is_port(split_port(host).1));
+    let has_settings = pairs(text).any(|(name, value)| name != "options" && redact::has_settings(value));
+    if !has_valid_ports || has_settings || redact::has_settings(location) {
+        return Err(format!("{FORM}?NAME=VALUE&NAME=VALUE, and the password in PGPASSWORD"));
+    }
+
     match pairs(text).find(|(name, _)| !is_known(name)) {
         Some((name, _)) => Err(format!("unsupported parameter `{name}`; use {}", PARAMETERS.join(", "))),
         None if text.contains('#') => Err("it must not have a fragment; write # as %23".into()),

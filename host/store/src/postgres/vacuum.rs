@@ -43,18 +43,18 @@ impl Vacuum {
     }
 
     /// Counts a deleted object, and vacuums in the background if that is due.
-    pub(super) fn record_delete(&self, bytes: u64) {
+    pub(super) fn record_delete(&self, table: &str, bytes: u64) {
         let mut state = self.state.lock();
         state.deleted += bytes + ROW_BYTES;
         if !state.is_running && state.start() {
-            tokio::spawn(run(self.pool.clone(), self.state.clone()));
+            tokio::spawn(run(self.pool.clone(), table.to_owned(), self.state.clone()));
         }
     }
 }
 
-async fn run(pool: Arc<Pool>, state: Arc<Mutex<State>>) {
+async fn run(pool: Arc<Pool>, table: String, state: Arc<Mutex<State>>) {
     let env = &pool.primary.env;
-    let vacuum = format!("VACUUM (SKIP_LOCKED) {}", pool.primary.settings.table);
+    let vacuum = format!("VACUUM (SKIP_LOCKED) {table}");
     loop {
         let started = env.clock.monotonic();
         if let Some(Err(error)) = env.timeout(TIMEOUT, pool.query(Lane::Bulk, &vacuum, &[], 0)).await {

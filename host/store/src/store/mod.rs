@@ -127,7 +127,7 @@ pub enum StoreError {
     /// The store URL is invalid.
     #[error("invalid store URL {url}: {reason}")]
     Url {
-        /// The URL as given, without its credentials and query.
+        /// The URL as given, without anything that may be a credential.
         url: String,
         /// The cause.
         reason: String,
@@ -193,7 +193,7 @@ impl Store {
         env: Env,
         settings: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Store, StoreError> {
-        let invalid = |reason: String| StoreError::Url { url: redact::url(url), reason };
+        let invalid = |reason: String| StoreError::Url { url: redact::store(url), reason };
         Store::reject_credentials(url)?;
         if postgres::is_url(url) {
             let database = Postgres::open(url, settings, env.clone()).map_err(invalid)?;
@@ -223,38 +223,41 @@ impl Store {
                 let backend = Backend::Directory(Some(files.clone()));
                 Inner { wal_folders, pinned_cluster, ..Inner::new(files, backend, env) }
             }
-            (other, _) => {
-                return Err(invalid(format!(
-                    "unsupported scheme {other}; use file, s3, az, gs, postgres or memory"
-                )));
-            }
+            (other, _) => return Err(invalid(unsupported_scheme(other))),
         };
         Ok(inner.into_store())
     }
 
-    /// Fails if a store URL holds credentials. The error names the variables for them.
+    /// Fails if a value that was given as a store may hold credentials. The error names the variables for them.
     #[doc(hidden)]
     pub fn reject_credentials(url: &str) -> Result<(), StoreError> {
-        let invalid = |reason| StoreError::Url { url: redact::url(url), reason };
-        if postgres::is_url(url) {
-            return postgres::check_no_secrets(url).map_err(invalid);
-        }
-        let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme).to_ascii_lowercase();
-        let has_credentials = redact::has_credentials(url) || redact::is_connection_string(url);
-        if !has_credentials || matches!(scheme.as_str(), "file" | "memory") {
+        if !redact::may_hold_secret(url) {
             return Ok(());
         }
-        let remedy = match Provider::from_scheme(&scheme) {
-            Some(provider) => format!("set the environment variables {}", provider.credential_variables()),
-            None => format!(
-                "use s3://bucket/prefix with {}, az://container/prefix with {}, gs://bucket/prefix with {}, \
-                 or postgres://user@host/database with PGPASSWORD",
-                Provider::S3.credential_variables(),
-                Provider::Azure.credential_variables(),
-                Provider::Google.credential_variables(),
-            ),
+
+        let invalid = |reason| StoreError::Url { url: redact::store(url), reason };
+        let scheme = redact::scheme(url).map(str::to_ascii_lowercase);
+        if scheme.is_some() && postgres::is_url(url) {
+            return postgres::check_no_secrets(url).map_err(invalid);
+        }
+        if let Some(provider) = scheme.as_deref().and_then(Provider::from_scheme) {
+            return Err(invalid(format!(
+                "it must hold only a name and a prefix; for credentials, set the environment variables {}",
+                provider.credential_variables()
+            )));
+        }
+
+        let cause = match scheme.as_deref() {
+            None | Some("file" | "memory") => "expected ./path, /path or a URL".to_owned(),
+            Some(other) => unsupported_scheme(other),
         };
-        Err(invalid(format!("it must not hold credentials; {remedy}")))
+        Err(invalid(format!(
+            "{cause}. Credentials go in variables: use s3://bucket/prefix with {}, az://container/prefix with {}, \
+             gs://bucket/prefix with {}, or postgres://user@host/database with PGPASSWORD",
+            Provider::S3.credential_variables(),
+            Provider::Azure.credential_variables(),
+            Provider::Google.credential_variables(),
+        )))
     }
 
     /// A store over any object store, for tests and simulations.
@@ -624,6 +627,10 @@ impl fmt::Debug for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Store({})", self.inner.objects)
     }
+}
+
+fn unsupported_scheme(scheme: &str) -> String {
+    format!("unsupported scheme {scheme}; use file, s3, az, gs, postgres or memory")
 }
 
 /// The environment variables of this process.

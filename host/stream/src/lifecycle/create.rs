@@ -102,7 +102,7 @@ impl Inner {
     ) -> Result<Registered, StreamError> {
         let begin = fork.map_or(Position(0), |fork| fork.at);
         // The state machine applies the defaults, because this view may be behind.
-        let defaults = self.log.view().defaults_for(&create.name);
+        let defaults = self.log.view().defaults_for_create(&create.name, closing);
         let expected = defaults.complete(create.expiry, create.retention);
         let has_timer =
             matches!(closing.after, CloseAfter::Seconds(_)) || defaults.added.close_after.is_some();

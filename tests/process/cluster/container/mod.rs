@@ -1,5 +1,6 @@
 //! The binary as a container runs it: configured by variables, which the commands of `docker exec` share.
 
+mod access;
 mod json_log;
 mod probe;
 mod variables;

@@ -56,3 +56,35 @@ fn an_unwritable_data_directory_is_an_error_that_names_the_uid() {
         Ok(())
     });
 }
+
+/// Mounts an overlay at `../layer`, in a namespace of its own, and runs the rest of its arguments.
+const WITH_LAYER: [&str; 7] = [
+    "unshare",
+    "--map-root-user",
+    "--mount",
+    "sh",
+    "-c",
+    r#"mount -t overlay -o lowerdir=../image:../tmp overlay ../layer && exec "$@""#,
+    "sh",
+];
+
+#[test]
+fn a_new_store_on_the_layer_of_a_container_is_refused() {
+    run(async {
+        let mut container = Container::new()?;
+        container.entrypoint.splice(..0, WITH_LAYER);
+        for name in ["layer", "image", "image/old"] {
+            fs::create_dir(container.path(name))?;
+        }
+        fs::write(container.path("image/old/cluster"), format!("{:032x}\n", 7))?;
+
+        for flag in ["--store", "--wal-store"] {
+            let refusal = container.exec(&format!("serve {flag} ../layer/new/store"), 2).await?;
+            expect_text(&refusal, "the container's own file system")?;
+        }
+        for store in ["../layer/old", "./store"] {
+            container.exec(&format!("serve --dump-config --store {store}"), 0).await?;
+        }
+        Ok(())
+    });
+}

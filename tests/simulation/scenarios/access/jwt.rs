@@ -114,6 +114,28 @@ fn keys_rotate_and_expiry_ends_live_reads() {
 }
 
 #[test]
+fn a_set_without_usable_keys_ends_all_jwts() {
+    scenario(async |cluster| {
+        cluster.start_with_issuer(&[]).await?;
+        let token = jwt(&cluster.claims(3600), 1);
+        for set in [r#"{"keys":[]}"#, r#"{"keys":[{"kty":"oct","k":"AAAA"}]}"#] {
+            cluster.call(ENTRY, &token, "GET", "/s", "").await?.expect(200)?;
+
+            NODES.into_iter().try_for_each(|node| cluster.write_file(node, "jwks", set))?;
+            sleep_ms(310_000).await;
+            for node in NODES {
+                cluster.call(node, &token, "GET", "/s", "").await?.expect(401)?;
+                ensure!(cluster.parts(node).frontend.auth_counters().jwks_failures == 0);
+            }
+
+            cluster.publish_keys(&[1])?;
+            sleep_ms(5_000).await;
+        }
+        cluster.call(ENTRY, &token, "GET", "/s", "").await?.expect(200).map(drop)
+    });
+}
+
+#[test]
 fn a_long_poll_ends_with_its_offset_when_the_jwt_expires() {
     scenario(async |cluster| {
         // The owner must keep its stream while it is paused.

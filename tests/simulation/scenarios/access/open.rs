@@ -1,28 +1,29 @@
-//! Nodes that other machines can use without credentials.
+//! Clusters in which only some nodes require tokens.
 
 use crate::harness::operator::{expect_on, start_with};
 use crate::scenarios::scenario;
-use anyhow::ensure;
-use std::net::Ipv4Addr;
 
 #[test]
-fn doctor_warns_of_a_node_beyond_loopback_until_it_requires_tokens() {
+fn doctor_reports_a_mix_of_nodes_with_and_without_tokens_as_an_error() {
     scenario(async |cluster| {
-        start_with(cluster, 3, |config| {
-            if config.node.0 == 2 {
-                config.listen.set_ip(Ipv4Addr::UNSPECIFIED.into());
-            }
-        })
-        .await?;
-        expect_on(cluster, 1, "doctor", 0, &["warning   auth_disabled: node 2: ", "--auth required"]).await?;
+        start_with(cluster, 3, |_| ()).await?;
+        expect_on(cluster, 1, "doctor", 0, &[]).await?;
 
-        cluster.kill(2);
         cluster.flags = vec!["--auth", "required"];
-        cluster.start(2).await;
-        cluster.assert_converged().await;
+        for (node, code, expected) in [
+            (1, 1, "error     auth_mixed: tokens are required on node 1, but not on nodes 2, 3"),
+            (2, 1, "remedy: restart node 3 with --auth required"),
+            (3, 0, ""),
+        ] {
+            cluster.kill(node);
+            cluster.start(node).await;
+            // A node reuses its last survey for a moment.
+            crate::harness::sleep_ms(5_000).await;
 
-        let output = cluster.try_command(2, &["doctor"]).await?;
-        ensure!(output.code == 0 && !output.stdout.contains("auth_disabled"), "{output:?}");
+            for asked in 1..=3 {
+                expect_on(cluster, asked, "doctor", code, &[expected]).await?;
+            }
+        }
         Ok(())
     });
 }

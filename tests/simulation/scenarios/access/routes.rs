@@ -38,6 +38,7 @@ const CLIENT_ROUTES: &[(&str, Need, &str, u16)] = &[
     ("POST /{stream}/__ds/trim", Need::Permission(&["trim"]), "", 400),
     ("GET /{root}/__ds/streams", Need::Permission(&["list"]), "", 200),
     ("GET /{root}/__ds/usage", Need::Permission(&["list"]), "", 200),
+    ("GET /{root}/__ds/subscriptions", Need::Permission(&["list"]), "", 200),
     ("POST /{root}/__ds/signed-urls", Need::Permission(&["read"]), r#"{"stream":"/a/s"}"#, 200),
     ("GET /__ds/health", Need::Nothing, "", 200),
     ("HEAD /__ds/health", Need::Nothing, "", 200),

@@ -140,7 +140,7 @@ fn only_public_streams_are_publicly_cacheable_and_tokens_are_forwarded() {
                 private.header("cache-control").is_some_and(|it| it.starts_with("private, no-cache")),
                 "{query}"
             );
-            ensure!(private.headers.get_all("vary").iter().filter(|it| *it == "authorization").count() == 1);
+            ensure!(private.header("vary").is_some_and(|it| it.matches("authorization").count() == 1));
         }
         let client = cluster.client();
         let follows = client.get(url(ENTRY, "/s")).header("authorization", &authorization);
@@ -169,7 +169,7 @@ fn only_configured_origins_may_read_responses() {
                     response.header("access-control-allow-origin") == is_allowed.then_some(origin),
                     "{origin}"
                 );
-                ensure!(response.headers.get_all("vary").iter().filter(|it| *it == "origin").count() == 1);
+                ensure!(response.header("vary").is_some_and(|it| it.matches("origin").count() == 1));
             }
         }
         Ok(())

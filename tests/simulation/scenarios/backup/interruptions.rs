@@ -93,7 +93,7 @@ fn a_backup_that_outlives_its_pin_fails_and_keeps_the_previous_one() {
 }
 
 #[test]
-fn a_later_backup_or_a_restore_fences_a_running_backup() {
+fn a_later_backup_or_a_restore_fences_a_stopped_backup() {
     for by_restore in [false, true] {
         on_wal(Wal::Objects, async |source, mut copy| {
             create_with(&source, "/a", "first").await;
@@ -110,7 +110,7 @@ fn a_later_backup_or_a_restore_fences_a_running_backup() {
                 back_up(&source, &copy).await.unwrap();
             }
             gate.open();
-            assert_fails(stopped.await, "taken over the destination. If scheduled backups overlap");
+            assert_fails(stopped.await, "taken over the destination");
             if !by_restore {
                 copy.restore(1).await.unwrap();
             }
@@ -118,6 +118,45 @@ fn a_later_backup_or_a_restore_fences_a_running_backup() {
             assert_eq!(copy.read(1, "/a").await, if by_restore { "first" } else { "third" });
         });
     }
+}
+
+#[test]
+fn later_backups_leave_a_slow_one_to_complete() {
+    on_wal(Wal::Objects, async |source, mut copy| {
+        create_with(&source, "/a", "1").await;
+        let slow = Backup::new(&source, &copy).await;
+        let gate = hold(&slow.destination_faults, Op::Put, "data");
+        let (result, ()) = tokio::join!(slow.run(), async {
+            until(|| slow.destination_faults.failed() > 0).await;
+            for _ in 0..4 {
+                assert_fails(back_up(&source, &copy).await, "still running");
+            }
+            gate.open();
+        });
+        result.unwrap();
+        restore(&mut copy).await;
+        assert_eq!(copy.read(1, "/a").await, "1");
+    });
+}
+
+#[test]
+fn only_one_of_two_waiting_backups_replaces_a_dead_one() {
+    on_wal(Wal::Objects, async |source, copy| {
+        create_with(&source, "/a", "1").await;
+        let dead = Backup::new(&source, &copy).await;
+        dead.destination_faults.add(Op::Put, "data", Fault::DoneThenHang, 1);
+        run_until_fault(dead.run(), &dead.destination_faults).await;
+
+        let first = Backup::new(&source, &copy).await;
+        let gate = hold(&first.destination_faults, Op::Put, "backup/states");
+        let (result, ()) = tokio::join!(first.run(), async {
+            sleep(5).await;
+            assert_fails(back_up(&source, &copy).await, "still running");
+            gate.open();
+        });
+        result.unwrap();
+        assert_intact(&copy).await;
+    });
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use crate::harness::operator::expect_on;
 use crate::harness::url;
 use crate::scenarios::scenario;
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 
 #[test]
 fn a_change_of_limits_warns_of_the_conflict_with_a_repeated_create() {
@@ -38,19 +38,46 @@ fn a_change_of_limits_warns_of_the_conflict_with_a_repeated_create() {
 }
 
 #[test]
-fn the_command_warns_of_a_limit_of_zero_until_it_is_lifted() {
-    const WARNING: &str = "keeps nothing";
+fn a_limit_of_zero_is_refused() {
     scenario(async |cluster| {
         cluster.bootstrap(1).await;
-        cluster.client().put(url(1, "/a")).header("headwater-retain-age", "0").send().await?.expect(201)?;
+        let client = cluster.client();
+        for header in ["headwater-retain-age", "headwater-retain-bytes"] {
+            client.put(url(1, "/a")).header(header, "0").send().await?.expect(400)?;
+        }
+        client.put(url(1, "/a")).create().await?;
 
-        expect_on(cluster, 1, "retain /a", 0, &[WARNING]).await?;
-        expect_on(cluster, 1, "retain /a --age 0s", 1, &["would keep nothing", "--forever"]).await?;
-        expect_on(cluster, 1, "retain /a --forever --bytes 0", 0, &[WARNING]).await?;
-        expect_on(cluster, 1, "retain /a --age 7d", 0, &[WARNING, "`headwater retain /a --forever`"]).await?;
+        for limit in ["--age 0s", "--bytes 0", "--forever --bytes 0.0001KB"] {
+            expect_on(cluster, 1, &format!("retain /a {limit}"), 1, &["would keep nothing", "--forever"])
+                .await?;
+        }
+        for limit in ["--retain-age 0s", "--retain-bytes 0"] {
+            expect_on(cluster, 1, &format!("defaults set / {limit}"), 1, &["a default of 0"]).await?;
+        }
 
-        let lifted = expect_on(cluster, 1, "retain /a --forever", 0, &[]).await?;
-        ensure!(!lifted.stderr.contains(WARNING), "{lifted:?}");
+        let head = client.head(url(1, "/a")).send().await?.expect(200)?;
+        ensure!(head.header("headwater-retain-age").or(head.header("headwater-retain-bytes")).is_none());
         Ok(())
+    });
+}
+
+#[test]
+fn a_delete_that_was_meant_as_a_trim_is_refused() {
+    scenario(async |cluster| {
+        cluster.bootstrap(1).await;
+        let client = cluster.client();
+        client.create(url(1, "/a")).await?;
+        let appended = client.append(url(1, "/a"), "data").await?;
+        let offset = appended.next_offset().context("no offset")?;
+
+        for query in ["before=OFFSET", "before=", "a=b&offset=now", "olderThan=7d", "keep=10", "up_to=OFFSET"]
+        {
+            let target = url(1, &format!("/a?{}", query.replace("OFFSET", offset)));
+            let problem = client.delete(target).send().await?.expect(400)?.text();
+            ensure!(problem.contains("/__ds/trim"), "{query}: {problem}");
+        }
+        cluster.expect_content("/a", "data").await?;
+
+        client.delete(url(1, "/a?tenant=acme")).send().await?.expect(204).map(drop)
     });
 }

@@ -2,7 +2,8 @@
 
 use crate::harness::{Cluster, machine, sleep_ms};
 use crate::scenarios::scenario;
-use anyhow::{Result, ensure};
+use anyhow::ensure;
+use headwater_metadata::NodeId;
 use headwater_node::Exit;
 use http::Method;
 use std::time::Duration;
@@ -101,42 +102,42 @@ fn two_destroyed_machines_get_a_plain_cause_and_later_the_way_out() {
     });
 }
 
-async fn label_warning(cluster: &Cluster) -> Result<Option<String>> {
-    // The diagnosis is cached.
-    sleep_ms(1_100).await;
-    let (codes, all) = cluster.diagnose(1).await?;
-    Ok(codes.contains(&"labels_ignored".to_owned()).then_some(all))
-}
-
 #[test]
-fn a_changed_label_flag_is_reported_unless_an_operator_has_overridden_it() {
+fn a_changed_label_flag_applies_and_an_unchanged_one_undoes_no_command() {
     scenario(async |cluster| {
         let label = async |cluster: &Cluster, labels: &str| {
             let body = format!(r#"{{"labels":{labels}}}"#);
             assert_eq!(cluster.admin(1, Method::POST, "/admin/nodes/3", &body).await.status, 200);
         };
-        let restart = async |cluster: &mut Cluster, zone| {
-            cluster.stop(3).await;
+        let start = async |cluster: &mut Cluster, zone| {
             cluster.zones.insert(3, zone);
             cluster.start_ready(3).await;
+            let view = cluster.parts(3).metadata.view();
+            let labels = &view.node(NodeId(3)).expect("registered").labels;
+            Vec::from_iter(labels.iter().map(|(key, value)| format!("{key}={value}"))).join(",")
         };
         cluster.start_in_zones("abc").await;
-        restart(cluster, 'a').await;
-        label(cluster, r#"{"zone":"c","rack":"7"}"#).await;
-        let warning = label_warning(cluster).await?.unwrap_or_default();
-        ensure!(warning.contains("run `headwater label 3 zone=a`"), "{warning}");
-        // The operator confirms the stored zone, then follows the advice, and then chooses a third one.
-        for labels in [r#"{"zone":"c","rack":"7"}"#, r#"{"zone":"a"}"#, r#"{"zone":"d"}"#] {
-            label(cluster, labels).await;
-            ensure!(label_warning(cluster).await?.is_none(), "{labels}");
-        }
-        restart(cluster, 'a').await;
-        ensure!(label_warning(cluster).await?.is_none());
+        cluster.stop(3).await;
+        assert_eq!(start(cluster, 'a').await, "zone=a");
 
-        cluster.configure(|config| config.labels.extend([("region".to_owned(), "it's $new".to_owned())]));
-        restart(cluster, 'b').await;
-        let warning = label_warning(cluster).await?.unwrap_or_default();
-        ensure!(warning.contains("label 3 'region=it'") && warning.contains("s $new' zone=b`"), "{warning}");
+        label(cluster, r#"{"zone":"d","rack":"7"}"#).await;
+        cluster.stop(3).await;
+        assert_eq!(start(cluster, 'a').await, "rack=7,zone=d");
+
+        // Applying one flag keeps the override of another.
+        cluster.configure(|config| config.labels.extend([("region".to_owned(), "eu".to_owned())]));
+        for _ in 0..2 {
+            cluster.stop(3).await;
+            assert_eq!(start(cluster, 'a').await, "rack=7,region=eu,zone=d");
+        }
+
+        cluster.stop(3).await;
+        assert_eq!(start(cluster, 'b').await, "rack=7,region=eu,zone=b");
+
+        // A command while the node is down.
+        cluster.stop(3).await;
+        label(cluster, r#"{"zone":"e"}"#).await;
+        assert_eq!(start(cluster, 'b').await, "zone=e");
         cluster.assert_converged().await;
         Ok(())
     });

@@ -1,5 +1,6 @@
 //! Catch-up reads and live readers.
 
+mod browsers;
 mod catch_up;
 mod compression;
 mod fan_out;

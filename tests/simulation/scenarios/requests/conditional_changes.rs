@@ -93,6 +93,35 @@ fn every_change_is_made_on_a_true_condition() {
 }
 
 #[test]
+fn the_tag_of_a_stream_matches_any_tail_but_no_successor() {
+    scenario(async |cluster| {
+        cluster.start_three_with(5, |_| ()).await?;
+        let client = cluster.client();
+        let stream_tag = |response: Response| response.header("headwater-stream-tag").map(str::to_owned);
+
+        for node in NODES {
+            let of_deleted = stream_tag(put(&client, 1, "/s").create().await?).context("no tag")?;
+            client.delete(url(1, "/s")).follow().await?.expect(204)?;
+            let (_, tail) = write(cluster, "/s").await?;
+            let own = stream_tag(head(cluster, node, "/s").await?).context("no tag")?;
+
+            let append = (post(&client, node, "/s", "c"), 204);
+            let close = (post(&client, node, "/s", "").header("stream-closed", "true"), 204);
+            let [create, renew, trim, delete] = changes(&client, node, "/s", &tail);
+            for (request, status) in [create, append, renew, trim, close, delete] {
+                expect_problem(
+                    request.clone().header("if-match", &of_deleted).follow().await?,
+                    412,
+                    "deleted",
+                )?;
+                request.header("if-match", &own).follow().await?.expect(status)?;
+            }
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn a_condition_holds_for_a_stream_that_never_had_an_owner() {
     scenario(async |cluster| {
         cluster.start(1).await;

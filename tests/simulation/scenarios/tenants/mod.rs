@@ -1,5 +1,6 @@
 //! Defaults, quotas and erasure by prefix.
 
+mod commands;
 mod defaults;
 pub mod erasure;
 mod quotas;

@@ -39,6 +39,7 @@ struct Shared {
 impl Log {
     /// Creates the stream, which must not exist yet.
     pub async fn create(env: &Env, stream: Stream, args: &RunArgs) -> Result<Log> {
+        let stream = stream.pinned();
         create_stream(env, &stream, args).await.context("cannot create the log")?;
         // A renewal needs what an append needs: an owner, and the token's permission.
         stream.renew().await.context("cannot write to the log")?;
@@ -91,7 +92,7 @@ impl Log {
     /// Stores the rest, and closes the stream. Fails if the log lacks output, or the job's ending.
     pub async fn close(self, reason: Option<CloseReason>) -> Result<()> {
         if let Err(error) = self.while_progressing(self.flush()).await? {
-            // After other errors a close would fail too, or hit a new stream of the same name.
+            // After other errors a close would fail too.
             if error.kind() == ErrorKind::QuotaExceeded {
                 let _ = self.send_close(Some(CloseReason::Failed)).await;
             }

@@ -3,6 +3,7 @@
 //! Errors use the protocol's format, `{"error":{"code":…}}`.
 
 pub mod body;
+pub mod listing;
 pub mod path;
 
 use crate::body::Body;

@@ -1,7 +1,7 @@
 //! Reads and validates the `AWS_*` variables.
 
 use crate::bucket::Provider;
-use crate::bucket::settings::{Variable, check_base_url, client_options, variables};
+use crate::bucket::settings::{Variable, check_agreement, check_base_url, client_options, variables};
 use object_store::ClientConfigKey;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
 use url::Url;
@@ -26,7 +26,11 @@ pub(super) fn builder(
             tracing::warn!("ignoring {name}: {PROFILE_REMEDY}");
         }
     });
-    for Variable { name, key, value } in variables::<Key>("aws_", settings) {
+    let variables: Vec<Variable<Key>> = variables("aws_", settings).collect();
+    let overrides_endpoint = variables.iter().any(|variable| variable.key == Key::S3Endpoint);
+    check_agreement(&variables, if overrides_endpoint { &Key::S3Endpoint } else { &Key::Endpoint })?;
+
+    for Variable { name, key, value } in variables {
         let is_header = matches!(key, Key::AccessKeyId | Key::Token | Key::Region | Key::DefaultRegion);
         // The library panics on an invalid header value.
         if is_header && value.contains(char::is_control) {
@@ -106,6 +110,17 @@ mod tests {
             let error = with(name, value).unwrap_err();
             assert!(error.contains(name) && error.contains(remedy), "{name}={value}: {error}");
         }
+    }
+
+    #[test]
+    fn the_order_of_variables_never_chooses_the_endpoint() {
+        let with_both = |url: &str| {
+            let variables = [("AWS_ENDPOINT", "https://localhost:1"), ("AWS_ENDPOINT_URL", url)];
+            builder(variables.map(|(name, value)| (name.to_owned(), value.to_owned())))
+        };
+        assert!(with_both("https://localhost:1/").is_ok());
+        let error = with_both("https://localhost:2").unwrap_err();
+        assert_eq!(error, "AWS_ENDPOINT and AWS_ENDPOINT_URL differ; set only one of them");
     }
 
     #[test]

@@ -1,0 +1,83 @@
+//! New offset lineages after a restore.
+
+use super::*;
+use crate::version::{V21, V22};
+use std::collections::BTreeSet;
+
+/// Restores the cluster, and recovers the streams of `old` with `runs`. Returns the next session.
+fn restore(
+    cluster: &mut Cluster,
+    old: Session,
+    wal_ends: &WalEnds,
+    runs: &[(StreamId, u64, u64)],
+) -> Session {
+    cluster.state = cluster.state.clone().into_restored(old.node);
+    cluster.state.renew_offsets(u32::MAX, wal_ends).unwrap();
+    cluster.index = cluster.state.index();
+
+    let by = session(old.node.0, old.epoch.0 + 1);
+    applied(cluster.register(registration(1, by.epoch.0)));
+
+    let found = Vec::from_iter(cluster.state.open_in(old).map(|id| {
+        let logged = runs.iter().find(|(stream, ..)| *stream == id);
+        recovered(id, cluster.stream(id).epoch.0, logged.map(|(_, start, end)| run(by, id.0, *start, *end)))
+    }));
+    applied(cluster.recover(by, old, found, true));
+    by
+}
+
+fn reopen(cluster: &mut Cluster, by: Session, id: StreamId) {
+    applied(cluster.open(by, id, cluster.stream(id).epoch.0));
+}
+
+#[test]
+fn only_a_stream_that_is_opened_gets_a_new_lineage() {
+    let mut cluster = Cluster::at_version(V22);
+    let first = session(1, 100);
+    let idle = cluster.create(first, "/idle");
+    let written = cluster.opened(first, "/written");
+    let idle_before = cluster.stream(idle).clone();
+
+    let second = restore(&mut cluster, first, &WalEnds::new(), &[(written, 0, 5)]);
+    reopen(&mut cluster, second, written);
+    assert_eq!(cluster.stream(idle), &idle_before);
+    assert_eq!(cluster.stream(written).losses, [(Position(5), written)]);
+
+    let lineage = cluster.stream(written).offsets;
+    assert!(lineage.0 > u64::from(u32::MAX));
+    applied(cluster.close(second, written, 2, 5));
+    reopen(&mut cluster, second, written);
+    assert_eq!(cluster.stream(written).offsets, lineage, "one lineage serves until the next restore");
+
+    let created = cluster.opened(second, "/created");
+    assert_eq!(cluster.stream(created).offsets, created);
+}
+
+#[test]
+fn only_appends_make_the_history_grow() {
+    for version in [V21, V22] {
+        let mut cluster = Cluster::at_version(version);
+        let mut by = session(1, 100);
+        let id = cluster.opened(by, "/followed");
+
+        let mut lineages = BTreeSet::from([id]);
+        for _ in 0..10 {
+            by = restore(&mut cluster, by, &WalEnds::new(), &[]);
+            reopen(&mut cluster, by, id);
+            assert!(lineages.insert(cluster.stream(id).offsets));
+        }
+        assert_eq!(cluster.stream(id).losses, [(Position(0), id)]);
+    }
+}
+
+#[test]
+fn below_version_22_the_lineage_starts_after_the_records_in_the_wal() {
+    let mut cluster = Cluster::at_version(V21);
+    let first = session(1, 100);
+    let id = cluster.opened(first, "/written");
+
+    let wal_ends = WalEnds::from([((id, StreamEpoch(1)), Position(5))]);
+    restore(&mut cluster, first, &wal_ends, &[(id, 0, 5)]);
+    assert_eq!(cluster.stream(id).losses, [(Position(5), id)]);
+    assert_eq!(cluster.state.first_lineage_since_restore, None, "release 0.1.7 could not read it");
+}
