@@ -3,6 +3,7 @@
 use crate::metadata::{check_outcome, latest_view};
 use crate::{AdminState, Problem};
 use headwater_metadata::{Command, Digest, MAX_COMPONENTS, MAX_POLICIES, Outcome, Rejection, State};
+use http::StatusCode;
 
 /// A component that is about to be stored.
 #[derive(Clone, Copy)]
@@ -14,7 +15,13 @@ pub struct Upload<'a> {
 
 /// Removes as many old versions with the same name as necessary, and returns their digests.
 pub async fn make_room(state: &AdminState, upload: Upload<'_>) -> Result<Vec<String>, Problem> {
-    let obsolete = versions_to_remove(&*latest_view(state).await, upload);
+    let obsolete = versions_to_remove(&*latest_view(state).await, upload).ok_or_else(|| {
+        let detail = format!(
+            "a cluster stores up to {MAX_POLICIES} policies with {MAX_COMPONENTS} bytes in all, remove one first"
+        );
+        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail)
+    })?;
+
     let mut removed = Vec::new();
     for policy in obsolete {
         let result = state.metadata.propose(Command::RemovePolicy { policy }).await;
@@ -28,10 +35,10 @@ pub async fn make_room(state: &AdminState, upload: Upload<'_>) -> Result<Vec<Str
     Ok(removed)
 }
 
-/// Empty if the upload fits, or would not fit anyway.
-fn versions_to_remove(view: &State, upload: Upload<'_>) -> Vec<Digest> {
+/// `None` if the upload would not fit anyway.
+fn versions_to_remove(view: &State, upload: Upload<'_>) -> Option<Vec<Digest>> {
     if view.policy(upload.digest).is_some() {
-        return Vec::new();
+        return Some(Vec::new());
     }
     let active = view.active_policy();
     let in_use = [Some(active.policy), active.previous(), active.shadow];
@@ -43,11 +50,11 @@ fn versions_to_remove(view: &State, upload: Upload<'_>) -> Vec<Digest> {
     let mut bytes = view.policies().map(|policy| policy.component.len()).sum::<usize>() + upload.bytes;
     let mut obsolete = Vec::new();
     while count - obsolete.len() > MAX_POLICIES || bytes > MAX_COMPONENTS {
-        let Some(oldest) = unused.get(obsolete.len()) else { return Vec::new() };
+        let oldest = unused.get(obsolete.len())?;
         bytes -= oldest.component.len();
         obsolete.push(oldest.digest);
     }
-    obsolete
+    Some(obsolete)
 }
 
 #[cfg(test)]
@@ -78,18 +85,10 @@ mod tests {
             versions_to_remove(&cluster.state, Upload { name: "mine", digest, bytes: mib * MIB })
         };
         let new = Digest([7; 32]);
-        assert_eq!(removed(new, 1), []);
-        assert_eq!(removed(new, 2), digests[4..5]);
-        assert_eq!(removed(new, 6), digests[4..]);
-        assert_eq!(removed(new, 7), []);
-        assert_eq!(removed(digests[5], 2), []);
-
-        // Apply has the same limit.
-        for (bytes, fits) in [(MIB + 1, false), (MIB, true)] {
-            let name = "mine".into();
-            let component = vec![7; bytes].into();
-            let put = Command::PutPolicy { name, version: "1".into(), needs: Needs::default(), component };
-            assert_eq!(matches!(cluster.propose(by, put), Outcome::Applied(_)), fits);
-        }
+        assert_eq!(removed(new, 1).unwrap(), []);
+        assert_eq!(removed(new, 2).unwrap(), digests[4..5]);
+        assert_eq!(removed(new, 6).unwrap(), digests[4..]);
+        assert_eq!(removed(new, 7), None);
+        assert_eq!(removed(digests[5], 2).unwrap(), []);
     }
 }

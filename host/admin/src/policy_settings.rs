@@ -12,40 +12,56 @@ use headwater_node_api::policies::{FailureMode, PolicySettings};
 use headwater_policy::{CheckError, Planner, rules, shipped};
 use http::StatusCode;
 
-/// Combines the requested settings with their defaults. The caller sets `can_refuse`.
-pub fn requested(
-    view: &View,
-    policy: Digest,
-    config: Option<&str>,
-    on_failure: Option<FailureMode>,
-) -> Result<Settings, Problem> {
-    if let Some(size) = config.map(str::len).filter(|size| *size > MAX_CONFIG) {
-        let detail = format!("the configuration has {size} bytes, but the limit is {MAX_CONFIG}");
-        return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
-    }
-    // An update must not lift constraints just because the request did not repeat them.
-    let defaults = if is_update(view, policy) { view.policy_settings().clone() } else { Settings::default() };
-    let on_failure = match on_failure {
-        Some(FailureMode::Fallback) => OnFailure::Fallback,
-        Some(FailureMode::Refuse) => OnFailure::Refuse,
-        None => defaults.on_failure,
-    };
-    let settings =
-        Settings { config: config.map_or(defaults.config, Config::new), on_failure, can_refuse: false };
-    if settings != Settings::default() {
-        if policy == Digest::BUILTIN {
-            return Err(Problem::bad("the native rule takes no configuration and never fails"));
-        }
-        require_finalized(view, "a policy configuration or `--on-failure refuse`")?;
-    }
-    Ok(settings)
+/// What a request says about a policy's settings.
+#[derive(Clone, Copy, Default)]
+pub struct Requested<'a> {
+    pub config: Option<&'a str>,
+    pub on_failure: Option<FailureMode>,
+    pub rollback_after: Option<u32>,
 }
 
-/// Combines the requested `rollback_after` with its default.
-pub fn fault_limit(view: &View, policy: Digest, settings: &Settings, requested: Option<u32>) -> Option<u32> {
-    let is_inherited = is_update(view, policy) && settings.on_failure == OnFailure::Fallback;
-    let active = view.policy(view.active_policy().policy).filter(|_| is_inherited);
-    requested.or_else(|| active?.fault_limit).filter(|faults| *faults > 0)
+impl Requested<'_> {
+    /// The configuration, or its default.
+    pub fn config(self, view: &View, policy: Digest) -> Result<Config, Problem> {
+        if let Some(size) = self.config.map(str::len).filter(|size| *size > MAX_CONFIG) {
+            let detail = format!("the configuration has {size} bytes, but the limit is {MAX_CONFIG}");
+            return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
+        }
+
+        // An update must not lift constraints just because the request did not repeat them.
+        let inherited = is_update(view, policy).then(|| view.policy_settings().config.clone());
+        let config = self.config.map(Config::new).or(inherited).unwrap_or_default();
+        if config != Config::default() || self.on_failure == Some(FailureMode::Refuse) {
+            if policy == Digest::BUILTIN {
+                return Err(Problem::bad("the native rule takes no configuration and never fails"));
+            }
+            require_finalized(view, "a policy configuration or `--on-failure refuse`")?;
+        }
+        Ok(config)
+    }
+
+    /// The limit of faults for an automatic rollback, or its default.
+    pub fn fault_limit(self, view: &View, policy: Digest) -> Option<u32> {
+        let is_inherited = is_update(view, policy) && self.on_failure != Some(FailureMode::Refuse);
+        let active = view.policy(view.active_policy().policy).filter(|_| is_inherited);
+        self.rollback_after.or_else(|| active?.fault_limit).filter(|faults| *faults > 0)
+    }
+
+    /// All settings of a policy that this node has compiled.
+    pub fn settings(self, state: &AdminState, view: &View, policy: Digest) -> Result<Settings, Problem> {
+        let can_refuse = state.policies.is_configurable(policy);
+        let on_failure = match self.on_failure {
+            Some(FailureMode::Fallback) => OnFailure::Fallback,
+            Some(FailureMode::Refuse) => OnFailure::Refuse,
+            None if self.fault_limit(view, policy).is_some() && can_refuse => OnFailure::Fallback,
+            None if can_refuse => OnFailure::Refuse,
+            None if is_update(view, policy) && !view.policy_settings().can_refuse => {
+                view.policy_settings().on_failure
+            }
+            None => OnFailure::Fallback,
+        };
+        Ok(Settings { config: self.config(view, policy)?, on_failure, can_refuse })
+    }
 }
 
 fn is_update(view: &View, policy: Digest) -> bool {
@@ -73,14 +89,16 @@ pub async fn prepare(
     state: &AdminState,
     view: &View,
     policy: Digest,
-    settings: Settings,
+    requested: Requested<'_>,
 ) -> Result<Settings, Problem> {
+    let config = requested.config(view, policy)?;
     if let Some(component) = view.policy(policy).map(|policy| policy.component.clone()) {
         let compile = run_validation(state, move |policies, _, _| policies.prepare(policy, component));
         compile.await?.map_err(|error| Problem::conflict(error.to_string()))?;
     }
-    validate(state, policy, &settings.config).await?;
-    Ok(Settings { can_refuse: state.policies.is_configurable(policy), ..settings })
+
+    validate(state, policy, &config).await?;
+    requested.settings(state, view, policy)
 }
 
 /// Tests a compiled policy with a configuration.
@@ -88,6 +106,8 @@ pub async fn validate(state: &AdminState, policy: Digest, config: &Config) -> Re
     if config.is_empty() && !state.policies.is_configurable(policy) {
         return Ok(());
     }
+    check_rules(state, policy, config).await?;
+
     let config = config.clone();
     let result = run_validation(state, move |policies, nodes, has_time| {
         let checked = policies.check_config(policy, &config, nodes, has_time);
@@ -106,6 +126,23 @@ pub async fn validate(state: &AdminState, policy: Digest, config: &Config) -> Re
         require_version(&*latest_view(state).await, V16, feature)?;
     }
     Ok(())
+}
+
+/// Refuses rules that do not hold, unless they are active already. Any other fault is left to the validation.
+async fn check_rules(state: &AdminState, policy: Digest, config: &Config) -> Result<(), Problem> {
+    if config.is_empty() || state.metadata.view().policy_settings().config == *config {
+        return Ok(());
+    }
+
+    let config = config.clone();
+    let checked =
+        run_validation(state, move |policies, _, _| match policies.trial_configured(policy, &config) {
+            Ok(trial) => rules::check(&trial, &config),
+            Err(_) => Ok(()),
+        });
+    checked
+        .await?
+        .map_err(|error| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, format!("invalid rules: {error}")))
 }
 
 /// A compiled policy's warnings about a configuration on the nodes that accept streams.

@@ -22,9 +22,15 @@ pub struct PolicyList {
     /// Digest of the policy that a rollback would activate.
     #[schema(required)]
     pub previous: Option<String>,
+    /// The configuration that a rollback would activate.
+    pub previous_config: Option<String>,
+    /// The failure mode that a rollback would activate.
+    pub previous_on_failure: Option<FailureMode>,
     /// Digest of the shadow policy.
     #[schema(required)]
     pub shadow: Option<String>,
+    /// The configuration of the shadow policy.
+    pub shadow_config: Option<String>,
     /// Why the active policy is not in effect.
     #[schema(value_type = WithoutEffect)]
     pub without_effect: Option<String>,
@@ -204,19 +210,29 @@ pub struct PushQuery {
     /// Also accept a composed component. Fuel does not limit the calls between its parts.
     #[param(required = false, default = false)]
     pub trusted: bool,
+    /// The component is only tried, and then removed. It takes spare room, and so displaces no version.
+    #[param(required = false, default = false)]
+    pub temporary: bool,
 }
 
 impl FromStr for PushQuery {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        Ok(Self { trusted: query::flag(text, "trusted")? })
+        let mut parameters = query::distinct_parameters(text)?;
+        let mut flag = |name: &str| match parameters.remove(name) {
+            Some(value) => query::flag(&format!("{name}={value}"), name),
+            None => Ok(false),
+        };
+
+        let parsed = Self { trusted: flag("trusted")?, temporary: flag("temporary")? };
+        parameters.keys().next().map_or(Ok(parsed), |name| Err(query::unknown_parameter(name)))
     }
 }
 
 impl fmt::Display for PushQuery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "trusted={}", self.trusted)
+        write!(f, "trusted={}{}", self.trusted, if self.temporary { "&temporary=true" } else { "" })
     }
 }
 
@@ -245,19 +261,26 @@ pub struct ActivateRequest {
     /// A digest, digest prefix or name.
     pub digest: String,
     /// Roll back after this many faults within a minute on any one node, or never if it is 0. By default the limit
-    /// of the active policy if it has the same name and the failure mode is `fallback`, else 0.
+    /// of the active policy if it has the same name, unless the failure mode is `refuse`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollback_after: Option<u32>,
     /// The configuration, up to 64 KiB. By default that of the active policy if it has the same name, else none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub config: Option<String>,
-    /// By default that of the active policy if it has the same name, else `fallback`.
+    /// By default `refuse`, or `fallback` with a `rollback_after`. A policy on interface 0.2.0 by default keeps that
+    /// of the active policy if it has the same name, and otherwise gets `fallback`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub on_failure: Option<FailureMode>,
-    /// Rehearse first, and respond with 409 if the policy would break something that works now.
+    /// Rehearse first, and respond with 409 if the policy would break something that works now, or lift a rule.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub check: bool,
+    /// With `check` or `survive`, accept that the policy lifts a rule.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_looser: bool,
+    /// Respond with 409 unless the active policy still has this `settings.version`, or is what this request asks for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<u64>,
     /// Like `check`, and also respond with 409 if such an outage would leave a stream without a node.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -284,6 +307,9 @@ pub struct RollbackRequest {
     /// active, for example after an automatic rollback.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub digest: Option<String>,
+    /// Respond with 409 unless the active policy still has this `settings.version`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<u64>,
 }
 
 /// The policy that is active after an activation or rollback.
@@ -305,9 +331,13 @@ pub struct ActivePolicy {
     /// Why the policy is not in effect.
     #[schema(value_type = WithoutEffect)]
     pub without_effect: Option<String>,
-    /// The policy's warnings about its configuration on the current nodes. Empty after a rollback.
+    /// The policy's warnings about its configuration on the current nodes, and whether `lifted` is incomplete.
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// After a rollback or a return to the native rule, the requests that are newly admitted and the nodes that are newly
+    /// permitted.
+    #[serde(default)]
+    pub lifted: Vec<String>,
 }
 
 /// A stored component, and the settings that it has or last had.

@@ -98,6 +98,12 @@ pub struct RehearsalRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub on_failure: Option<FailureMode>,
+    /// The limit of faults that the activation would have. It decides the default of `on_failure`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rollback_after: Option<u32>,
+    /// Pass even if the policy admits a request or permits a node that the active one does not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_looser: bool,
     /// Fail if such an outage would leave a stream without a node, even if it would under the active policy too.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -137,21 +143,28 @@ pub struct Rehearsal {
     pub summary: String,
     /// The name, version and digest prefix of the active policy.
     pub active: String,
+    /// The `settings.version` of the active policy. Pass it to the activation as `replaces`.
+    pub active_version: Option<u64>,
+    /// The failure mode that was tried.
+    pub on_failure: Option<FailureMode>,
     /// The number of stream names that were tried.
     pub streams: u64,
     /// The number of requests that were tried.
     pub requests: u64,
-    /// What would stop working, by kind.
+    /// What would stop working, or no longer be stopped, by kind.
     pub regressions: Vec<Regression>,
     /// Whose requests of the last hour the policy would reject.
     #[serde(default)]
     pub lockouts: Vec<String>,
+    /// Which requests the policy would newly admit, and which nodes it would newly permit.
+    #[serde(default)]
+    pub lifted: Vec<String>,
     /// Likely causes of the regressions.
     pub causes: Vec<String>,
     /// How the decisions would change. With `step`, it covers only that step. Null for `drain` and `change`.
     pub difference: Option<RehearsalDifference>,
-    /// The policy's warnings about its configuration, requests that it would newly admit, and older or made-up ones
-    /// that it would reject or fail on. They do not fail a rehearsal.
+    /// The policy's warnings about its configuration, and older or made-up requests that it would
+    /// reject or fail on. They do not fail a rehearsal.
     pub warnings: Vec<String>,
     /// What could not be tried, and why.
     pub gaps: Vec<String>,
@@ -172,10 +185,13 @@ pub struct Rehearsal {
 }
 
 impl Rehearsal {
-    /// Adds the gaps, warnings, difference and outages of the previous steps. All other fields already cover them.
+    /// Adds the gaps, warnings, lifted rules, difference and outages of the previous steps. All other fields already cover them.
     pub fn include(&mut self, previous: Rehearsal) {
-        for (texts, mut earlier) in [(&mut self.gaps, previous.gaps), (&mut self.warnings, previous.warnings)]
-        {
+        for (texts, mut earlier) in [
+            (&mut self.gaps, previous.gaps),
+            (&mut self.warnings, previous.warnings),
+            (&mut self.lifted, previous.lifted),
+        ] {
             earlier.retain(|text| !texts.contains(text));
             texts.extend(earlier);
         }
@@ -190,6 +206,8 @@ impl Rehearsal {
                 None => self.outages.push(earlier),
             }
         }
+        // The first step's, so that an activation in between invalidates the verdict.
+        self.active_version = previous.active_version;
         self.scenario = previous.scenario.or(self.scenario.take());
     }
 }
@@ -215,7 +233,7 @@ pub struct RegressionExample {
 }
 
 string_enum! {
-    /// How a stream or request would stop working.
+    /// How a stream or request would stop working, or a rule would be lifted.
     RegressionKind {
         /// The policy refuses to place the stream.
         Refused = "refused",
@@ -227,6 +245,17 @@ string_enum! {
         RouteFailed = "route-failed",
         /// The stream has no node in an outage that it must survive.
         Stranded = "stranded",
+        /// The policy admits a request that the active one rejects.
+        Admitted = "admitted",
+        /// The policy permits a node that the active one forbids for the stream.
+        Permitted = "permitted",
+    }
+}
+
+impl RegressionKind {
+    /// Whether a rule would be lifted.
+    pub fn is_lift(&self) -> bool {
+        matches!(self, RegressionKind::Admitted | RegressionKind::Permitted)
     }
 }
 

@@ -66,8 +66,8 @@ initialPolicy:
   component: ""
   # The text of its configuration, for example from `--set-file initialPolicy.config=rules.toml`.
   config: ""
-  # fallback or refuse.
-  onFailure: fallback
+  # fallback or refuse. If empty, a policy on the current interface refuses.
+  onFailure: ""
 
 # Further flags of `headwater serve`, and environment variables in the format of a container's `env`.
 extraArgs: []

@@ -23,7 +23,8 @@ pub const V19: u32 = 19;
 pub const V20: u32 = 20;
 /// Lets a subscription be changed, and records a policy's settings in the audit trail.
 pub const V21: u32 = 21;
-/// Gives a stream new offsets at its first open after a restore, and exempts a copy from all defaults.
+/// Gives a stream new offsets at its first open after a restore, exempts a copy from all defaults, and leaves
+/// room for the policies of dry runs.
 pub const V22: u32 = 22;
 /// The newest version that this build supports.
 pub const LATEST: u32 = V22;

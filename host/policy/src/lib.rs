@@ -65,7 +65,9 @@ pub use history::{History, PlacementRecord};
 pub use metering::all_is_metered;
 pub use policies::{HostFailure, NotReady, Options, Planner, Policies};
 #[doc(hidden)]
-pub use routing::{Action, RequestSource, RouteOutcome, RouteReplay, RouteRequest, SampledRequest};
+pub use routing::{
+    Action, RequestSource, RouteOutcome, RouteReplay, RouteRequest, SampledRequest, normalize_host,
+};
 pub use routing::{Decision, Memory, Operation, Ownership, native_route};
 pub use shadow::{Differences, Example, Findings, Tally};
 pub use trial::{Node, NodeLoad, Placed, ResourceError, Trial};

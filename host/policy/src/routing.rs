@@ -5,6 +5,7 @@ mod active;
 mod cache;
 mod call;
 mod classes;
+mod clients;
 mod pool;
 mod recent;
 mod replay;
@@ -25,7 +26,7 @@ pub(crate) use pool::Pool;
 pub(crate) use recent::RecentFaults;
 pub use replay::RouteReplay;
 pub(crate) use request::check_headers;
-pub use request::{RequestData, RequestSource, RouteRequest};
+pub use request::{RequestData, RequestSource, RouteRequest, normalize_host};
 pub use sample::SampledRequest;
 
 use headwater_metadata::NodeId;
@@ -49,6 +50,16 @@ pub enum Operation {
 }
 
 impl Operation {
+    /// All operations.
+    pub const ALL: [Operation; 6] = [
+        Operation::Create,
+        Operation::Append,
+        Operation::Read,
+        Operation::Tail,
+        Operation::Inspect,
+        Operation::Delete,
+    ];
+
     /// Its name in rules and reports.
     #[doc(hidden)]
     pub fn as_str(self) -> &'static str {

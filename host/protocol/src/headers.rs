@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 pub use crate::compat::asked_at;
 #[doc(hidden)]
-pub use crate::origin::{mark_https, origin};
+pub use crate::origin::{is_proxied, mark_https, origin};
 
 /// Names of headers.
 pub mod names {

@@ -15,8 +15,19 @@ const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 /// reaches the node that the request is forwarded to.
 pub fn mark_https(headers: &mut HeaderMap) {
     if reported_scheme(headers).is_none() {
-        headers.insert(FORWARDED_PROTO, const { HeaderValue::from_static("https") });
+        let mut scheme = const { HeaderValue::from_static("https") };
+        // This tells it from a proxy's header.
+        scheme.set_sensitive(true);
+        headers.insert(FORWARDED_PROTO, scheme);
     }
+}
+
+/// Whether a request has a header by which a proxy describes its client.
+pub fn is_proxied(headers: &HeaderMap) -> bool {
+    headers.iter().any(|(name, value)| {
+        let is_own = name == FORWARDED_PROTO && value.is_sensitive();
+        !is_own && (name == header::FORWARDED || name.as_str().starts_with("x-forwarded-"))
+    })
 }
 
 fn reported_scheme(headers: &HeaderMap) -> Option<&str> {

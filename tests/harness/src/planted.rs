@@ -115,7 +115,8 @@ fn hidden_store(cluster: &Cluster) -> PathBuf {
 /// Activates a policy that panics on streams below `/trap/`, and places some.
 async fn trap(cluster: &Cluster, through: u64) -> Result<()> {
     let (node, client) = (cluster.node(through), cluster.client());
-    let (admin, activation) = (node.admin(), json!({ "digest": "probe", "config": "panic /trap/" }));
+    let admin = node.admin();
+    let activation = json!({ "digest": "probe", "config": "panic /trap/", "on_failure": "fallback" });
     eventually("the activation", || async {
         admin.put_policy("probe", prebuilt("probe")?).await.and_then(|pushed| {
             ensure!(pushed.status.is_success(), "{}", pushed.describe());

@@ -38,7 +38,7 @@ fn a_live_failure_of_a_configured_policy_is_reproduced_offline() {
         }
         fails(&["activate", "probe", "--config", &file("large", &" ".repeat(65537))?], "limit is 65536")
             .await?;
-        policy(&["activate", "probe", "--config", &config]).await?;
+        policy(&["activate", "probe", "--config", &config, "--on-failure", "fallback", "--force"]).await?;
 
         placed_stream(&cluster, node, "/bad/1").await?;
         placed_stream(&cluster, node, "/lost/1").await?;
@@ -58,7 +58,7 @@ fn a_live_failure_of_a_configured_policy_is_reproduced_offline() {
         policy(&["shadow", "probe", "--config", &file("empty", "")?]).await?;
         ensure!(policy(&["list"]).await?.contains("active,shadow"));
 
-        let activated = node.try_command(&["policy", "activate", "probe", "--on-failure", "refuse"]).await?;
+        let activated = node.try_command(&["policy", "activate", "probe", "--force"]).await?;
         ensure!(String::from_utf8(activated.stderr)?.contains("rebalance --status"));
         ensure!(policy(&["config"]).await? == CONFIG);
         ensure!(

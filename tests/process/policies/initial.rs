@@ -99,10 +99,10 @@ fn a_warning_gives_the_command_that_applies_ignored_flags() {
 
         let joiner = cluster.node(2);
         set_rules(joiner, &rules);
-        joiner.configure(|settings| settings.args.push("--initial-policy-on-failure=refuse".to_owned()));
+        joiner.configure(|settings| settings.args.push("--initial-policy-on-failure=fallback".to_owned()));
         joiner.start().await?;
         let text = warning(joiner).await?.context("the second node does not warn")?;
-        ensure!(text.contains("another failure mode") && text.contains("--on-failure refuse"), "{text}");
+        ensure!(text.contains("another failure mode") && text.contains("--on-failure fallback"), "{text}");
         Ok(())
     });
 }
@@ -117,6 +117,7 @@ fn the_initial_policy_may_be_a_file_of_rules() {
         node.configure(|settings| settings.args.push(format!("--initial-policy={}", rules.display())));
         node.start().await?;
         ensure!(node.command(&["policy", "config"]).await?.contains(FIRST));
+        ensure!(node.admin().policies().await?["settings"]["on_failure"] == "refuse");
         ensure!(
             warning(node).await?.is_none() && node.log().contains("has a hidden route"),
             "{}",

@@ -41,7 +41,7 @@ fn a_check_finishes_its_sample_on_a_slow_node() {
         let response = node.admin().post("/admin/policies/probe/rehearse", &json!({})).await?;
         let verdict = response.expect(200)?.json()?;
         ensure!(verdict["passed"] == true && verdict["streams"] == 3, "{verdict}");
-        activate(&cluster, "probe", "", 0, &["rehearsal cut short", "activating anyway"]).await
+        activate(&cluster, "probe --force", "", 0, &["rehearsal cut short"]).await
     });
 }
 

@@ -12,6 +12,7 @@ mod newcomer;
 mod offline;
 mod outages;
 mod pipeline;
+mod proxied;
 mod pull;
 mod routing;
 mod rules;

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 const SCENARIO: &str = "nodes = [{ id = 1 }, { id = 2, labels.land = 'de' }]
 place = [{ name = 'at home', stream = '/de/a', expect = 2 }]";
 pub(super) const HIDDEN_ROUTE: &str =
-    "[[route]]\nprefix = '/t/'\naction = 'forward'\n[[route]]\nprefix = '/t/private/'\naction = 'reject'\n";
+    "[[route]]\nprefix = '/t/'\naction = 'forward'\n[[route]]\nprefix = '/t/private/'\naction = 'redirect'\n";
 
 fn directory(rules: &str) -> Result<TempDir> {
     let dir = tempfile::tempdir()?;

@@ -33,16 +33,17 @@ status = 403
 reason = "unknown network"
 "#;
 
-async fn activate(cluster: &Cluster, name: &str, config: &str, on_failure: &str) -> Result<()> {
+pub(super) async fn activate(cluster: &Cluster, name: &str, config: &str, on_failure: &str) -> Result<()> {
     let file = cluster.dir().join("config");
     std::fs::write(&file, config)?;
-    let args = ["policy", "activate", name, "--config", &file.to_string_lossy(), "--on-failure", on_failure];
+    let file = file.to_string_lossy();
+    let args = ["policy", "activate", name, "--config", &file, "--on-failure", on_failure, "--allow-looser"];
     cluster.node(1).command(&args).await?;
     cluster.same_state().await.map(drop)
 }
 
 /// Sends a request from `127.{network}.0.1`.
-async fn send_from(network: u8, node: &Node, request: Vec<u8>) -> Result<(Head, Bytes)> {
+pub(super) async fn send_from(network: u8, node: &Node, request: Vec<u8>) -> Result<(Head, Bytes)> {
     let socket = TcpSocket::new_v4()?;
     socket.bind((Ipv4Addr::new(127, network, 0, 1), 0).into())?;
     let mut raw = Raw::over(socket.connect((Ipv4Addr::LOCALHOST, node.settings().port).into()).await?);

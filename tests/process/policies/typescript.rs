@@ -196,7 +196,8 @@ async fn decide_on_nodes(project: &Path) -> Result<()> {
     ensure!(String::from_utf8(untrusted.stderr)?.contains("--trusted"));
     let untrusted = node.try_command(&["policy", "deploy", &component]).await?;
     ensure!(String::from_utf8(untrusted.stderr)?.contains("--trusted"));
-    node.command(&["policy", "deploy", &project.display().to_string(), "--config", &config]).await?;
+    let source = project.display().to_string();
+    node.command(&["policy", "deploy", &source, "--config", &config, "--on-failure", "fallback"]).await?;
 
     let mut pull = Command::new(BINARY);
     pull.args(["policy", "pull", "--admin", node.admin().base()]).current_dir(cluster.dir());

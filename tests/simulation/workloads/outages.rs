@@ -97,6 +97,8 @@ fn rules(random: &mut Random) -> String {
         for key in ["require", "exclude", "prefer"] {
             if random.below(2) == 0 {
                 lines.push(format!("{key} = {}", selector(random)));
+            } else if key == "require" {
+                lines.push("require = {}".to_owned());
             }
         }
         if random.below(4) == 0 {

@@ -3,11 +3,14 @@
 //! Another policy is only activated once every registered node has compiled it. Returning to the previous policy or
 //! reconfiguring the active one is a repair, and waits for no other node.
 
+use super::lifted;
 use super::policies::resolve;
+use super::rehearsal::Criteria;
 use crate::body::{Json, RawBody};
 use crate::extract::LocalNode;
 use crate::metadata::{latest_view, propose};
 use crate::openapi::{Conflict, NotFound, Refused};
+use crate::policy_settings::Requested;
 use crate::policy_status::{failed_probation, policy_label, policy_name, without_effect};
 use crate::{AdminState, Problem, policy_settings};
 use headwater_metadata::decision::{OnFailure, Settings};
@@ -42,18 +45,13 @@ pub async fn activate(
     headwater_env::fail_point!(&format!("policy.activate.{}", request.digest));
     let policy = resolve(&view, &request.digest)?;
 
-    let mut settings =
-        policy_settings::requested(&view, policy, request.config.as_deref(), request.on_failure)?;
+    let ActivateRequest { on_failure, rollback_after, survive, allow_looser, .. } = request;
+    let requested = Requested { config: request.config.as_deref(), on_failure, rollback_after };
+    requested.config(&view, policy)?;
 
-    let faults = policy_settings::fault_limit(&view, policy, &settings, request.rollback_after);
+    let faults = requested.fault_limit(&view, policy);
     if faults.is_some() && policy == Digest::BUILTIN {
         return Err(Problem::bad("`rollback_after` does not apply: the native rule never fails"));
-    }
-    if faults.is_some() && settings.on_failure == OnFailure::Refuse {
-        return Err(Problem::bad(
-            "automatic rollback is not allowed with `--on-failure refuse`, because it would lift the policy's \
-             constraints: replace `--rollback-after` with `--probation`, or pass `--on-failure fallback`",
-        ));
     }
     let probation = request.probation.as_deref().map(|text| probation(&view, policy, text)).transpose()?;
 
@@ -65,10 +63,21 @@ pub async fn activate(
         wait_for_compilation(&state, policy).await?;
     }
 
+    let settings = requested.settings(&state, &view, policy)?;
+    if faults.is_some() && settings.on_failure == OnFailure::Refuse {
+        return Err(Problem::bad(
+            "automatic rollback is not allowed with `--on-failure refuse`, because it would lift the policy's \
+             constraints: replace `--rollback-after` with `--probation`, or pass `--on-failure fallback`",
+        ));
+    }
+
+    // A request that is repeated has replaced that version itself.
+    if (policy, &settings) != (active.policy, view.policy_settings()) {
+        check_version(&view, request.replaces)?;
+    }
     policy_settings::validate(&state, policy, &settings.config).await?;
-    settings.can_refuse = state.policies.is_configurable(policy);
-    if request.check || request.survive.is_some() {
-        super::rehearsal::check(&state, policy, &settings, request.survive).await?;
+    if request.check || survive.is_some() {
+        super::rehearsal::check(&state, policy, &settings, Criteria { survive, allow_looser }).await?;
     }
 
     // A policy accepts no limit while it is active and fails closed.
@@ -79,7 +88,7 @@ pub async fn activate(
         propose(&state, Command::LimitFaults { policy, faults }).await?;
     }
 
-    let after = (policy != Digest::BUILTIN).then_some(active.index);
+    let after = (policy != Digest::BUILTIN || request.replaces.is_some()).then_some(active.index);
     let command = match probation {
         Some(period) => {
             Command::ActivateOnProbation { policy, settings: settings.clone(), after: active.index, period }
@@ -101,7 +110,24 @@ pub async fn activate(
     for warning in &response.0.warnings {
         tracing::warn!(%policy, %warning, "the active policy warns about its configuration");
     }
+    if policy == Digest::BUILTIN {
+        lifted::report(&state, &view, &mut response.0).await;
+    }
     Ok(response)
+}
+
+/// Fails if another activation has followed the one on which a change was judged.
+fn check_version(view: &View, judged: Option<u64>) -> Result<(), Problem> {
+    let active = view.active_policy();
+    match judged.filter(|version| *version != active.index) {
+        None => Ok(()),
+        Some(version) => Err(Problem::conflict(format!(
+            "the active policy or its configuration has changed from activation {version} to {}, so nothing was \
+             changed: review {}, and try again",
+            active.index,
+            policy_label(view, active.policy)
+        ))),
+    }
 }
 
 fn probation(view: &View, policy: Digest, text: &str) -> Result<Duration, Problem> {
@@ -130,6 +156,7 @@ pub async fn rollback(LocalNode(state): LocalNode, body: RawBody) -> Result<Json
     let request = if body.0.is_empty() { RollbackRequest::default() } else { body.json()? };
     let view = latest_view(&state).await;
     let active = view.active_policy();
+    check_version(&view, request.replaces)?;
     if let Some(reference) = request.digest
         && !is_active(&view, &reference)?
     {
@@ -142,7 +169,9 @@ pub async fn rollback(LocalNode(state): LocalNode, body: RawBody) -> Result<Json
     wait_for_this_node(&state, previous, active.index).await?;
     // The index makes concurrent rollbacks take effect only once.
     let command = Command::RollBackPolicy { policy: active.policy, index: active.index, faults: 0 };
-    switch(&state, previous, &settings, command).await
+    let mut response = switch(&state, previous, &settings, command).await?;
+    lifted::report(&state, &view, &mut response.0).await;
+    Ok(response)
 }
 
 /// Whether `reference` identifies the active policy. A name shared by several versions is ambiguous, because an
@@ -218,6 +247,7 @@ fn describe(state: &AdminState, policy: Digest) -> ActivePolicy {
         settings: policy_settings::describe(&view),
         without_effect: without_effect(state, &view),
         warnings: Vec::new(),
+        lifted: Vec::new(),
     }
 }
 

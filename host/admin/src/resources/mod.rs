@@ -10,6 +10,7 @@ pub mod explain;
 #[cfg(any(debug_assertions, feature = "faults"))]
 pub mod faults;
 pub mod health;
+mod lifted;
 pub mod metrics;
 pub mod nodes;
 pub mod pins;

@@ -70,11 +70,15 @@ pub async fn list(LocalNode(state): LocalNode) -> Json<PolicyList> {
     });
 
     let active = view.active_policy();
+    let previous = view.rollback_stack().pop().map(|(_, settings)| settings);
     Json(PolicyList {
         active: active.policy.to_string(),
         settings: policy_settings::describe(&view),
         previous: active.previous().map(|digest| digest.to_string()),
+        previous_config: previous.as_ref().map(|it| it.config.text().to_owned()),
+        previous_on_failure: previous.map(|it| policy_settings::failure_mode(it.on_failure)),
         shadow: active.shadow.map(|digest| digest.to_string()),
+        shadow_config: active.shadow.map(|_| view.shadow_config().text().to_owned()),
         without_effect: without_effect(&state, &view),
         policies: policies.collect(),
         audit: audit_log(&view),
@@ -174,7 +178,7 @@ pub async fn push(
     body: Result<RawBody, Problem>,
 ) -> Result<(StatusCode, Json<PushedPolicy>), Problem> {
     let RawBody(component) = body.map_err(explain_size_limit)?;
-    store(&state, name, component, query.trusted).await
+    store(&state, name, component, &query).await
 }
 
 /// A component that exceeds the limit of a request body does not reach the validation.
@@ -192,9 +196,9 @@ pub async fn store(
     state: &AdminState,
     name: String,
     component: Bytes,
-    trusted: bool,
+    query: &PushQuery,
 ) -> Result<(StatusCode, Json<PushedPolicy>), Problem> {
-    let checked = validate(state, &name, &component, trusted).await?;
+    let checked = validate(state, &name, &component, query.trusted).await?;
     if checked.configurable {
         policy_settings::require_finalized(&*latest_view(state).await, "headwater:policy@0.3.0")?;
     }
@@ -212,7 +216,8 @@ pub async fn store(
         )));
     }
 
-    let removed = make_room(state, Upload { name: &name, digest, bytes: component.len() }).await?;
+    let upload = Upload { name: &name, digest, bytes: component.len() };
+    let removed = if query.temporary { Vec::new() } else { make_room(state, upload).await? };
     let command = Command::PutPolicy {
         name: name.as_str().into(),
         version: description.version.as_str().into(),

@@ -7,6 +7,7 @@ use crate::body::Json;
 use crate::extract::{LocalNode, PathParam};
 use crate::metadata::latest_view;
 use crate::openapi::{Conflict, NotFound, PolicyParam, Refused};
+use crate::policy_settings::Requested;
 use crate::{Problem, deadline, policy_settings};
 use headwater_metadata::version::V16;
 use headwater_metadata::{Digest, NodeId, Stream, View};
@@ -41,15 +42,16 @@ pub async fn run(
 ) -> Result<Json<Preview>, Problem> {
     let view = latest_view(&state).await;
     let policy = resolve(&view, &reference)?;
-    let settings = policy_settings::requested(&view, policy, request.config.as_deref(), None)?;
-    let settings = policy_settings::prepare(&state, &view, policy, settings).await?;
+    let requested = Requested { config: request.config.as_deref(), ..Requested::default() };
+    let mut settings = policy_settings::prepare(&state, &view, policy, requested).await?;
     let warnings = policy_settings::warnings(&state, policy, &settings.config).await;
 
-    let is_active = policy == view.active_policy().policy && settings == *view.policy_settings();
+    let is_active = policy == view.active_policy().policy && settings.config == view.policy_settings().config;
     let (rehearsal, outages) = if is_active {
+        settings.clone_from(view.policy_settings());
         (None, rehearsal::active_outages(&state, &view).await?)
     } else {
-        let scope = rehearsal::Scope::Policy(None);
+        let scope = rehearsal::Scope::Policy(rehearsal::Criteria::default());
         let step = rehearsal::step(&state, policy, &settings, &scope, RehearsalStep::default()).await?;
         let outages = step.outages.clone();
         (Some(step), outages)

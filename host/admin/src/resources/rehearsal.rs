@@ -6,6 +6,7 @@ use crate::body::Json;
 use crate::extract::{LocalNode, PathParam, Query};
 use crate::metadata::latest_view;
 use crate::openapi::{BadRequest, Conflict, NotFound, PolicyParam, Refused};
+use crate::policy_settings::Requested;
 use crate::policy_status::policy_label;
 use crate::{AdminState, Problem, policy_settings};
 use headwater_metadata::decision::Settings;
@@ -15,8 +16,9 @@ use headwater_node_api::outages::{Outage, Survive};
 use headwater_node_api::rehearsal::{
     Regression, RegressionKind, Rehearsal, RehearsalQuery, RehearsalRequest, RehearsalStep, SampleCursor,
 };
-use headwater_node_control::rehearsal::{self, Findings, OutageOptions};
-use headwater_policy::{ClassFilter, Policies};
+use headwater_node_control::rehearsal::{self, Findings, OutageOptions, Requests};
+use headwater_node_peer::PerNode;
+use headwater_policy::{ClassFilter, ClassReport, Policies};
 use std::cell::LazyCell;
 use std::time::Duration;
 
@@ -24,10 +26,19 @@ use std::time::Duration;
 const PLACEMENT_TIME: Duration = Duration::from_secs(2);
 const ROUTING_TIME: Duration = Duration::from_secs(1);
 
+/// What a policy must do to pass, besides breaking nothing.
+#[derive(Clone, Copy, Default)]
+pub struct Criteria {
+    /// The outages that must strand no stream.
+    pub survive: Option<Survive>,
+    /// Whether it may lift a rule.
+    pub allow_looser: bool,
+}
+
 /// What a rehearsal tries.
 pub enum Scope {
-    /// The streams, the requests and all outages, of which the policy must survive these.
-    Policy(Option<Survive>),
+    /// The streams, the requests and all outages.
+    Policy(Criteria),
     /// Only the drain of this node.
     Drain(NodeId),
     /// Only the change that gives a node this state.
@@ -37,7 +48,9 @@ pub enum Scope {
 impl Scope {
     fn of(view: &View, request: &RehearsalRequest) -> Result<Scope, Problem> {
         match (request.survive, request.drain, &request.change) {
-            (survive, None, None) => Ok(Scope::Policy(survive)),
+            (survive, None, None) => {
+                Ok(Scope::Policy(Criteria { survive, allow_looser: request.allow_looser }))
+            }
             (None, Some(node), None) => Ok(Scope::Drain(nodes::find(view, NodeId(node))?.id)),
             (None, None, Some(change)) => {
                 let mut node = nodes::find(view, NodeId(change.node))?.clone();
@@ -54,9 +67,9 @@ impl Scope {
     }
 }
 
-/// Find what a policy would refuse, reject or fail on that works now
+/// Find what a policy would break, and which rules it would lift
 ///
-/// It also reports what the policy would newly admit or send elsewhere.
+/// It also reports what the policy would send elsewhere.
 /// It is tried on a sample of the streams, recent placements and recent requests. With a slow policy this can take
 /// minutes, so use `step` to follow the progress. The streams are also tried under the loss of each node and zone.
 #[utoipa::path(
@@ -79,16 +92,16 @@ pub async fn run(
     let view = latest_view(&state).await;
     let policy = resolve(&view, &reference)?;
     let scope = Scope::of(&view, &request)?;
-    let settings = policy_settings::requested(&view, policy, request.config.as_deref(), request.on_failure)?;
-    let active = view.policy_settings();
-    let is_active = policy == view.active_policy().policy
-        && settings.config == active.config
-        && settings.on_failure == active.on_failure;
+    let RehearsalRequest { on_failure, rollback_after, .. } = request;
+    let requested = Requested { config: request.config.as_deref(), on_failure, rollback_after };
+    let is_active =
+        policy == view.active_policy().policy && requested.config.is_none() && on_failure.is_none();
     let settings = match scope {
         // Validating the active policy again would delay every change of a node.
-        Scope::Drain(_) | Scope::Change(_) if is_active => active.clone(),
-        _ => policy_settings::prepare(&state, &view, policy, settings).await?,
+        Scope::Drain(_) | Scope::Change(_) if is_active => view.policy_settings().clone(),
+        _ => policy_settings::prepare(&state, &view, policy, requested).await?,
     };
+
     let rehearsal = match query.step {
         Some(from) => step(&state, policy, &settings, &scope, from).await?,
         None => rehearse(&state, policy, &settings, &scope).await?,
@@ -101,14 +114,16 @@ pub async fn check(
     state: &AdminState,
     policy: Digest,
     settings: &Settings,
-    survive: Option<Survive>,
+    criteria: Criteria,
 ) -> Result<(), Problem> {
     let Rehearsal { summary, active, regressions, causes, .. } =
-        rehearse(state, policy, settings, &Scope::Policy(survive)).await?;
+        rehearse(state, policy, settings, &Scope::Policy(criteria)).await?;
     let Some(first) = regressions.first().and_then(|it| it.examples.first()) else { return Ok(()) };
     let cause = causes.first().map(|cause| format!(" Likely cause: {cause}.")).unwrap_or_default();
+    let only_lifts = regressions.iter().all(|it| it.kind.is_lift());
+    let remedy = if only_lifts { "Set `allow_looser`" } else { "Omit `check` and `survive`" };
     Err(Problem::conflict(format!(
-        "rehearsal failed, so {active} is still active: {summary}, such as {}: {}.{cause} Omit `check` and `survive` to activate it anyway",
+        "rehearsal failed, so {active} is still active: {summary}, such as {}: {}.{cause} {remedy} to activate it anyway",
         first.input, first.reason
     )))
 }
@@ -143,25 +158,35 @@ pub async fn step(
     let streams = try_streams(state, &active, &next, scope, from.streams);
     let reports = async {
         match scope {
-            Scope::Policy(_) => state.peers.request_classes(&ClassFilter::All).await,
-            Scope::Drain(_) | Scope::Change(_) => Default::default(),
+            Scope::Policy(_) => Some(state.peers.request_classes(&ClassFilter::All).await),
+            Scope::Drain(_) | Scope::Change(_) => None,
         }
     };
     let (streams, reports) = tokio::join!(biased; streams, reports);
-    let streams = streams?;
+    let mut streams = streams?;
 
-    let requests = compare(state, &active, &next, ROUTING_TIME, move |policies, active, next, has_time| {
-        rehearsal::requests(policies, active, next, &reports, from.requests, has_time)
-    });
-    let requests = requests.await?.map_err(|error| Problem::conflict(error.to_string()))?;
+    let mut requests = Findings::default();
+    if let Some(known) = reports.map(|reports| known_requests(state, reports)) {
+        let compared =
+            compare(state, &active, &next, ROUTING_TIME, move |policies, active, next, has_time| {
+                rehearsal::requests(policies, active, next, &known, from.requests, has_time)
+            });
+        requests = compared.await?.map_err(|error| Problem::conflict(error.to_string()))?;
+    }
+
+    if matches!(scope, Scope::Policy(Criteria { allow_looser: true, .. })) {
+        streams.regressions.retain(|it| !it.kind.is_lift());
+        requests.regressions.retain(|it| !it.kind.is_lift());
+    }
 
     let is_clean = streams.regressions.is_empty() && requests.regressions.is_empty();
     let remaining = streams.remaining + requests.remaining;
-    let has_warned = from.has_warned || !requests.warnings.is_empty();
+    let has_warned = from.has_warned
+        || [&streams, &requests].iter().any(|it| !it.warnings.is_empty() || !it.lifted.is_empty());
     let next_step = RehearsalStep { streams: streams.cursor, requests: requests.cursor, has_warned };
     let mut verdict =
         format!("{} {}", policy_label(&active, policy), summary(&streams, &requests, has_warned));
-    if let Scope::Policy(Some(survive)) = scope {
+    if let Scope::Policy(Criteria { survive: Some(survive), .. }) = scope {
         verdict.extend(quorum_warning(&streams.outages, *survive));
     }
 
@@ -170,14 +195,21 @@ pub async fn step(
         passed: is_clean && remaining == 0,
         summary: verdict,
         active: policy_label(&active, active.active_policy().policy),
+        active_version: Some(active.active_policy().index),
+        on_failure: Some(policy_settings::failure_mode(settings.on_failure)),
         streams: streams.cursor.tried,
         requests: requests.cursor.tried,
         causes: rehearsal::likely_causes(&next, &streams, &requests),
         difference: matches!(scope, Scope::Policy(_))
             .then_some(RehearsalDifference { requests: requests.changes, placements: streams.changes }),
-        warnings: [policy_settings::warnings(state, policy, &settings.config).await, requests.warnings]
-            .concat(),
+        warnings: [
+            policy_settings::warnings(state, policy, &settings.config).await,
+            requests.warnings,
+            streams.warnings,
+        ]
+        .concat(),
         lockouts: requests.lockouts,
+        lifted: [requests.lifted, streams.lifted].concat(),
         caveats: requests.caveats,
         regressions: [streams.regressions, requests.regressions].concat(),
         gaps: [streams.gaps, requests.gaps].concat(),
@@ -188,9 +220,14 @@ pub async fn step(
     })
 }
 
+pub(super) fn known_requests(state: &AdminState, reports: PerNode<ClassReport>) -> Requests {
+    Requests { reports, here: state.node, forwards: state.frontend.forwards() }
+}
+
 /// The outages of the active policy, as far as one step gets.
 pub async fn active_outages(state: &AdminState, view: &View) -> Result<Vec<Outage>, Problem> {
-    let streams = try_streams(state, view, view, &Scope::Policy(None), SampleCursor::default()).await?;
+    let streams =
+        try_streams(state, view, view, &Scope::Policy(Criteria::default()), SampleCursor::default()).await?;
     Ok(streams.outages)
 }
 
@@ -202,7 +239,7 @@ async fn try_streams(
     from: SampleCursor,
 ) -> Result<Findings, Problem> {
     let options = match scope {
-        Scope::Policy(survive) => OutageOptions { survive: *survive, drain: None },
+        Scope::Policy(criteria) => OutageOptions { survive: criteria.survive, drain: None },
         Scope::Drain(node) => OutageOptions { survive: None, drain: Some(*node) },
         Scope::Change(node) => {
             let id = node.id;
@@ -266,7 +303,7 @@ fn quorum_warning(outages: &[Outage], survive: Survive) -> Option<String> {
 }
 
 /// Runs `work` on a blocking thread. Its time starts when it first asks, so it always tries something.
-async fn compare<T: Send + 'static>(
+pub(super) async fn compare<T: Send + 'static>(
     state: &AdminState,
     active: &View,
     next: &View,
@@ -307,13 +344,15 @@ fn summary(streams: &Findings, requests: &Findings, has_warned: bool) -> String 
         RegressionKind::PlacementFailed => format!("fail on {count} of {streams}"),
         RegressionKind::Stranded => format!("let an outage strand {count} of {streams}"),
         RegressionKind::Rejected => format!("reject {count} of {requests}"),
+        RegressionKind::Admitted => "admit requests that are rejected now".to_owned(),
+        RegressionKind::Permitted => format!("permit a forbidden node for {count} of {streams}"),
         _ => format!("fail on {count} of {requests}"),
     });
     match Vec::from_iter(effects).join(" and ").as_str() {
         "" if remaining > 0 => format!("was tried on {streams} and {requests}, and {remaining} more remain"),
         "" if has_warned => {
             format!(
-                "may change who is admitted (see the warnings), and was tried on {streams} and {requests}"
+                "may change what is permitted (see the warnings), and was tried on {streams} and {requests}"
             )
         }
         "" if !has_requests => {

@@ -6,6 +6,7 @@ use crate::body::Json;
 use crate::extract::LocalNode;
 use crate::metadata::{latest_view, propose};
 use crate::openapi::{Conflict, NotFound, Refused};
+use crate::policy_settings::Requested;
 use crate::policy_status::policy_name;
 use crate::{Problem, policy_settings};
 use headwater_metadata::Command;
@@ -34,7 +35,8 @@ pub async fn start(
 ) -> Result<Json<ShadowPolicy>, Problem> {
     let view = latest_view(&state).await;
     let policy = resolve(&view, &request.digest)?;
-    let config = policy_settings::requested(&view, policy, request.config.as_deref(), None)?.config;
+    let config =
+        Requested { config: request.config.as_deref(), ..Requested::default() }.config(&view, policy)?;
     wait_for_compilation(&state, policy).await?;
     policy_settings::validate(&state, policy, &config).await?;
     let command = match config.is_empty() {

@@ -59,5 +59,5 @@ pub async fn push(
         let names = Vec::from_iter(shipped::names()).join(", ");
         return Err(Problem::absent(format!("unknown shipped policy `{name}`: expected one of {names}")));
     };
-    policies::store(&state, name, component.into(), false).await
+    policies::store(&state, name, component.into(), &Default::default()).await
 }

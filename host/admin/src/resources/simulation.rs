@@ -5,6 +5,7 @@ use crate::body::Json;
 use crate::extract::{LocalNode, PathParam};
 use crate::metadata::latest_view;
 use crate::openapi::{Conflict, NotFound, PolicyParam};
+use crate::policy_settings::Requested;
 use crate::{Problem, deadline, policy_settings};
 use headwater_metadata::{Digest, View};
 use headwater_node_api::simulation::{SimulatedNode, Simulation, SimulationRequest};
@@ -40,7 +41,8 @@ pub async fn run(
 
     let view = latest_view(&state).await;
     let digest = resolve(&view, &reference)?;
-    let settings = policy_settings::requested(&view, digest, request.config.as_deref(), None)?;
+    let requested = Requested { config: request.config.as_deref(), ..Requested::default() };
+    let settings = policy_settings::prepare(&state, &view, digest, requested).await?;
     let (component_digest, component) = match view.policy(digest) {
         Some(policy) => (digest, policy.component.clone()),
         // The built-in component is equivalent to the native rule.

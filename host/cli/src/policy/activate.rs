@@ -1,9 +1,10 @@
 //! `headwater policy activate`: rehearses, waits for compilation and activates.
 
+use super::deploy::Plan;
 use super::manage::print_active;
 use crate::client::{AdminClient, decode};
 use crate::output::format::{cell, sanitize};
-use crate::output::{self, out, print_json};
+use crate::output::{out, print_json};
 use crate::rehearsal::{self, Attempt, PROGRESS_INTERVAL, outages, render};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
@@ -13,7 +14,6 @@ use headwater_node_api::policies::{self, ActivateRequest, FailureMode, PolicyLis
 use headwater_node_api::rehearsal::{Rehearsal, RehearsalRequest};
 use headwater_node_api::values::show_duration;
 use serde_json::Value;
-use std::io::{IsTerminal, stdin};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -26,8 +26,7 @@ pub struct ActivateArgs {
     policy: String,
     #[command(flatten)]
     pub flags: ActivationFlags,
-    /// Rehearse the whole sample. Change nothing and exit with 1 if that fails, also with --dry-run. The default at a
-    /// terminal. --force overrides it.
+    /// Change nothing and exit with 1 if the rehearsal fails. This is the default.
     #[arg(long)]
     check: bool,
 }
@@ -38,12 +37,13 @@ pub struct ActivationFlags {
     /// Configuration file. Defaults to the active configuration if the active policy has the same name.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Whether the native rule decides or the stream is refused when the policy fails. Defaults to the
-    /// active setting if the active policy has the same name, else to `fallback`.
+    /// Whether the native rule decides or the stream is refused when the policy fails. The default is `refuse`, or
+    /// `fallback` with --rollback-after. A policy on interface 0.2.0 keeps the mode of the active policy with its name,
+    /// and otherwise gets `fallback`.
     #[arg(long, value_name = "fallback|refuse")]
     pub on_failure: Option<FailureMode>,
     /// Roll back automatically after this many faults within a minute on any one node, or never if it is 0.
-    /// Defaults to the active limit if the active policy has the same name and the failure mode is `fallback`.
+    /// Defaults to the active limit if the active policy has the same name, unless the failure mode is `refuse`.
     #[arg(long, value_name = "FAULTS")]
     rollback_after: Option<u32>,
     /// For this long, roll back if the policy refuses or fails to place a stream that the previous one would have
@@ -57,6 +57,10 @@ pub struct ActivationFlags {
     /// Write a stream that an outage would leave without a node to this file, as a scenario for `policy test`.
     #[arg(long, value_name = "FILE")]
     export: Option<PathBuf>,
+    /// Accept that the policy admits requests or permits nodes that the active one does not. Anything else still fails
+    /// the rehearsal.
+    #[arg(long)]
+    allow_looser: bool,
     /// Activate even if the rehearsal fails.
     #[arg(long, conflicts_with = "dry_run")]
     force: bool,
@@ -71,10 +75,8 @@ pub struct Activation<'a> {
     pub policy: String,
     pub config: Option<String>,
     pub flags: &'a ActivationFlags,
-    /// Whether a failed or impossible rehearsal is an error, unless the activation is forced.
-    pub check: bool,
     /// Printed after the verdict.
-    pub plan: Option<String>,
+    pub plan: Option<&'a Plan>,
 }
 
 /// The cluster's responses, for `--json`. They are filled in as far as the activation gets.
@@ -92,8 +94,7 @@ pub async fn run(
     config: Option<String>,
     as_json: bool,
 ) -> Result<()> {
-    let activation =
-        Activation { policy: args.policy, config, flags: &args.flags, check: args.check, plan: None };
+    let activation = Activation { policy: args.policy, config, flags: &args.flags, plan: None };
     let mut responses = Responses::default();
     let result = rehearse_and_activate(client, env, activation, &mut responses, as_json).await;
     let ends_with_rehearsal = args.flags.dry_run || responses.is_blocked;
@@ -112,12 +113,17 @@ pub async fn rehearse_and_activate(
     responses: &mut Responses,
     as_json: bool,
 ) -> Result<()> {
-    let Activation { policy, config, flags, check, plan } = activation;
-    let ActivationFlags { on_failure, rollback_after, survive, force, dry_run, .. } = *flags;
-    let check = check || survive.is_some();
+    let Activation { policy, config, flags, plan } = activation;
+    let ActivationFlags { on_failure, rollback_after, survive, allow_looser, force, dry_run, .. } = *flags;
     let probation = flags.probation.map(show_duration);
-    let trial =
-        RehearsalRequest { config: config.clone(), on_failure, survive, ..RehearsalRequest::default() };
+    let trial = RehearsalRequest {
+        config: config.clone(),
+        on_failure,
+        rollback_after,
+        allow_looser,
+        survive,
+        ..RehearsalRequest::default()
+    };
     let mut request = ActivateRequest {
         digest: policy,
         rollback_after,
@@ -127,27 +133,22 @@ pub async fn rehearse_and_activate(
         ..ActivateRequest::default()
     };
 
-    let is_interactive = stdin().is_terminal() && output::is_terminal() && !as_json && !dry_run;
-    let blocks = !force && (check || is_interactive);
-    // The native rule is the last resort. It breaks nothing and must wait for nothing.
+    // The native rule is the last resort, and must wait for nothing.
     if request.digest == "native" && !dry_run && survive.is_none() {
         return activate(client, &request, &[], responses, as_json).await;
     }
 
-    let all_steps = blocks || dry_run || flags.export.is_some();
+    let all_steps = !force || flags.export.is_some();
     let (body, rehearsal) = match rehearsal::run(client, env, &request.digest, &trial, all_steps).await? {
         Attempt::Done(body, rehearsal) => (body, *rehearsal),
-        Attempt::Unsupported(error) | Attempt::Failed(error) if dry_run || (check && !force) => {
-            return Err(error);
-        }
-        Attempt::Failed(error) if blocks => return Err(error),
-        Attempt::Unsupported(error) | Attempt::Failed(error) => {
+        Attempt::Failed(error) if !force => return Err(error),
+        Attempt::Failed(error) => {
             note!("warning: {error:#}");
             return activate(client, &request, &[], responses, as_json).await;
         }
     };
 
-    let is_blocked = blocks && !rehearsal.passed;
+    let is_blocked = !force && !rehearsal.passed;
     responses.rehearsal = Some(body);
     responses.is_blocked = is_blocked;
 
@@ -156,7 +157,7 @@ pub async fn rehearse_and_activate(
         false if dry_run => out!("{}", render(&rehearsal)),
         _ => note!("{}", render(&rehearsal)),
     }
-    match plan.filter(|_| !as_json) {
+    match plan.filter(|_| !as_json).map(|plan| plan.text(rehearsal.on_failure)) {
         Some(plan) if dry_run => out!("{plan}"),
         Some(plan) => note!("{plan}"),
         None => {}
@@ -171,28 +172,28 @@ pub async fn rehearse_and_activate(
     }
 
     let active = sanitize(&rehearsal.active);
-    ensure!(
-        !is_blocked || !rehearsal.regressions.is_empty(),
-        "nothing was changed, and {active} is still active: this node's release cannot finish a rehearsal; \
-         upgrade it, or activate with --force"
-    );
-    ensure!(
-        !is_blocked,
-        "nothing was changed, and {active} is still active: correct the policy, or activate it anyway with --force"
-    );
+    ensure!(!is_blocked, "nothing was changed, and {active} is still active: {}", remedy(&rehearsal));
     if dry_run {
         return Ok(());
     }
 
-    if !rehearsal.passed && !force {
-        note!("activating anyway; pass --check to stop here");
-    }
+    // A plan is older than its rehearsal. A node of release 0.1.7 reports no version, and accepts none.
+    request.replaces =
+        rehearsal.active_version.map(|version| plan.map_or(version, |plan| plan.active_version));
     // The name may select another upload by now.
     request.digest = rehearsal.digest;
     wait_for_compilation(client, env, &request.digest)
         .await
         .with_context(|| format!("{active} is still active"))?;
     activate(client, &request, &rehearsal.warnings, responses, as_json).await
+}
+
+fn remedy(rehearsal: &Rehearsal) -> &'static str {
+    match &rehearsal.regressions[..] {
+        [] => "this node's release cannot finish a rehearsal; upgrade it, or activate with --force",
+        all if all.iter().all(|it| it.kind.is_lift()) => "keep those rules, or lift them with --allow-looser",
+        _ => "correct the policy, or activate it anyway with --force",
+    }
 }
 
 fn export(env: &Env, rehearsal: &Rehearsal, file: &Path) -> Result<()> {
@@ -215,15 +216,18 @@ fn export(env: &Env, rehearsal: &Rehearsal, file: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Waits for the nodes that respond. The activation reports any others.
-async fn wait_for_compilation(client: &AdminClient, env: &Env, digest: &str) -> Result<()> {
+/// Waits for the nodes that respond. The activation reports any others. `reference` is a name or starts a digest.
+pub async fn wait_for_compilation(client: &AdminClient, env: &Env, reference: &str) -> Result<()> {
     let start = env.clock.monotonic();
     let mut next_report = Duration::ZERO;
     loop {
         let list: PolicyList = decode(&client.poll("/admin/policies").await?)?;
-        let pending = list.policies.iter().find(|it| it.digest == digest && !it.pending_on.is_empty());
+        let named = list.policies.iter().filter(|it| it.name == reference).max_by_key(|it| it.put_index);
+        let policy = named.or_else(|| list.policies.iter().find(|it| it.digest.starts_with(reference)));
         // Reconfiguring the active policy is a repair, which waits for no other node.
-        let Some(policy) = pending.filter(|_| list.active != digest) else { return Ok(()) };
+        let Some(policy) = policy.filter(|it| !it.pending_on.is_empty() && it.digest != list.active) else {
+            return Ok(());
+        };
         let nodes = format!(
             "node{} {}",
             if policy.pending_on.len() == 1 { "" } else { "s" },

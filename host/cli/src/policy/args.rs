@@ -85,8 +85,8 @@ pub enum ClusterCommand {
     },
     /// Rehearse a policy on the cluster's streams and recent requests, and make it the active one.
     ///
-    /// A rehearsal fails if the policy would refuse, reject or fail on something that works now. At a terminal or with
-    /// --check, nothing is then changed. Otherwise the verdict is only printed.
+    /// A rehearsal fails if the policy would refuse, reject or fail on something that works now, or would lift a rule.
+    /// Nothing is then changed. `native` is activated at once, and the rules that it has lifted are listed afterwards.
     Activate(activate::ActivateArgs),
     /// Evaluate a policy alongside the active one without applying its decisions, or show the results.
     Shadow {
@@ -100,6 +100,8 @@ pub enum ClusterCommand {
         stop: bool,
     },
     /// Reactivate the previous policy and its settings. Repeat to go further back.
+    ///
+    /// It rehearses nothing, and lists the rules that it has lifted afterwards.
     Rollback {
         /// Roll back only if this policy is still active, which guards against a concurrent automatic
         /// rollback. A digest, a digest prefix, or a name that the active policy does not share with others.

@@ -3,6 +3,7 @@
 use super::files::console;
 use crate::output::format::sanitize;
 use crate::output::{out, print_json};
+use anyhow::Context;
 use headwater_env::Env;
 use headwater_metadata::decision::Config;
 use headwater_node_api::Exit;
@@ -29,7 +30,11 @@ pub fn run(
     let description = report.description;
 
     let warnings = match config.filter(|_| is_rules(component)) {
-        Some(config) => rules_warnings(&Trial::load_configured(component, config)?, config),
+        Some(config) => {
+            let policy = Trial::load_configured(component, config)?;
+            rules::check(&policy, config).context("invalid rules")?;
+            rules::hidden_routes(&policy, config)
+        }
         None => Vec::new(),
     };
     warnings.iter().for_each(|warning| note!("warning: {}", sanitize(warning)));
@@ -91,9 +96,4 @@ pub fn run(
 
 pub fn is_rules(component: &[u8]) -> bool {
     shipped::get("rules") == Some(component)
-}
-
-/// Warnings about a rules file. Other policies would take the empty list of nodes for an empty cluster.
-pub fn rules_warnings(policy: &Trial, config: &Config) -> Vec<String> {
-    [policy.warnings(&[]), rules::hidden_routes(policy, config)].concat()
 }

@@ -4,7 +4,7 @@ use crate::output::format::escape;
 use anyhow::Context;
 use headwater_env::Env;
 use headwater_policy::scenario::Suite;
-use headwater_policy::{Console, Loaded, Trial};
+use headwater_policy::{Console, Loaded, Trial, rules};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -29,6 +29,16 @@ pub fn configure(source: &Source, policy: &Loaded) -> anyhow::Result<Trial> {
         Some(file) => format!("cannot configure the policy from {}", file.display()),
         None => format!("cannot load policy {}", source.path.display()),
     })
+}
+
+/// Fails if `source` has rules that do not hold.
+pub fn check_rules(source: &Source, policy: &Loaded) -> anyhow::Result<()> {
+    let Some(config) = source.config.as_ref().filter(|_| policy.description().name == "rules") else {
+        return Ok(());
+    };
+    let file = source.config_file.as_ref().unwrap_or(&source.path);
+    rules::check(&configure(source, policy)?, config)
+        .with_context(|| format!("invalid rules in {}", file.display()))
 }
 
 pub fn read_scenario(env: &Env, file: &Path) -> anyhow::Result<Suite> {

@@ -19,10 +19,10 @@ pub async fn push(
     // A node or a proxy may close the connection of such an upload without a response.
     anyhow::ensure!(component.len() <= MAX_COMPONENT_BYTES, CheckError::TooLarge(component.len()));
 
-    let body = upload(client, component, name, trusted, as_json).await?;
+    let body = upload(client, component, name, PushQuery { trusted, temporary: false }, as_json).await?;
     let PushedPolicy { digest, version, .. } = decode(&body)?;
     let message = format!(
-        "pushed {name} {version} ({}); activate it with `headwater policy activate {name} --check`",
+        "pushed {name} {version} ({}); activate it with `headwater policy activate {name}`",
         short_digest(&digest)
     );
     print_result(&body, &digest, &message, as_json);
@@ -34,10 +34,10 @@ pub async fn upload(
     client: &AdminClient,
     component: Vec<u8>,
     name: &str,
-    trusted: bool,
+    query: PushQuery,
     is_quiet: bool,
 ) -> anyhow::Result<Value> {
-    let path = format!("{}?{}", paths::admin_policy(name), PushQuery { trusted });
+    let path = format!("{}?{query}", paths::admin_policy(name));
     let body = client.call(Method::PUT, &path, component.into()).await?;
     let PushedPolicy { removed, .. } = decode(&body)?;
     if !is_quiet {
@@ -49,7 +49,7 @@ pub async fn upload(
 }
 
 pub async fn rollback(client: &AdminClient, from: Option<String>, as_json: bool) -> anyhow::Result<()> {
-    let request = RollbackRequest { digest: from };
+    let request = RollbackRequest { digest: from, replaces: None };
     print_active(&client.submit("/admin/policies/rollback", &request).await?, &[], as_json)
 }
 
@@ -62,7 +62,7 @@ pub async fn remove(client: &AdminClient, policy: &str, as_json: bool) -> anyhow
 
 /// Omits the warnings in `shown`.
 pub fn print_active(body: &Value, shown: &[String], as_json: bool) -> anyhow::Result<()> {
-    let ActivePolicy { digest, name, version, activated_index, settings, without_effect, warnings } =
+    let ActivePolicy { digest, name, version, activated_index, settings, without_effect, warnings, lifted } =
         decode(body)?;
     let version = version.map(|it| format!(" {it} ({})", short_digest(&digest))).unwrap_or_default();
     let message = without_effect.unwrap_or_else(|| {
@@ -75,6 +75,7 @@ pub fn print_active(body: &Value, shown: &[String], as_json: bool) -> anyhow::Re
         print_result(body, &digest, &message, as_json);
     }
     if !as_json {
+        lifted.iter().for_each(|lift| note!("warning: lifted a rule: the change {}", sanitize(lift)));
         warnings
             .iter()
             .filter(|it| !shown.contains(it))

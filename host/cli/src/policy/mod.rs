@@ -86,7 +86,10 @@ async fn run_on_cluster(command: ClusterCommand, admin: &AdminFlags, env: Env) -
             manage::push(&client.timeout(ROLLOUT_TIMEOUT), component, &name, trusted, as_json).await?;
         }
         ClusterCommand::Shadow { policy: Some(policy), config, .. } => {
-            shadow::start(&client.timeout(ROLLOUT_TIMEOUT), policy, read_config(config)?, as_json).await?;
+            let config = read_config(config)?;
+            let client = client.timeout(ROLLOUT_TIMEOUT);
+            activate::wait_for_compilation(&client, &env, &policy).await?;
+            shadow::start(&client, policy, config, as_json).await?;
         }
         ClusterCommand::Shadow { policy: None, stop, .. } => {
             shadow::show_or_stop(&client.timeout(ROLLOUT_TIMEOUT), stop, as_json).await?;

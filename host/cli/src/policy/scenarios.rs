@@ -32,7 +32,10 @@ pub fn default_directory(source: &Source) -> Option<PathBuf> {
 pub fn policy_of(env: &Env, path: &Path) -> Option<PathBuf> {
     let is_policy = |directory: &Path| Source::read(env, directory, None).is_ok();
     let names_scenarios = match env.disk.list(path) {
-        Ok(entries) => !is_policy(path) && entries.iter().any(|entry| has_cases(env, entry)),
+        Ok(entries) => {
+            !is_policy(path)
+                && (path.ends_with(DIRECTORY) || entries.iter().any(|entry| has_cases(env, entry)))
+        }
         Err(_) => has_cases(env, path),
     };
     if !names_scenarios {
@@ -92,7 +95,7 @@ pub fn keep_for(scenarios: &mut Vec<Scenario>, policy: &str) {
     });
 }
 
-/// `None` if there is no such directory.
+/// Also reads its subdirectories. `None` if there is no such directory.
 fn read_directory(env: &Env, source: &Source, directory: &Path) -> Result<Option<Vec<Scenario>>> {
     let mut paths = match env.disk.list(directory) {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
@@ -100,11 +103,21 @@ fn read_directory(env: &Env, source: &Source, directory: &Path) -> Result<Option
         }
         listed => listed.with_context(|| format!("cannot list {}", directory.display()))?,
     };
-    let config = source.config_file.as_ref().and_then(|file| absolute(file).ok());
-    paths.retain(|path| is_scenario(path) && absolute(path).ok() != config);
+    paths.retain(|path| !is_hidden(path));
     paths.sort();
-    let scenarios = paths.iter().map(|path| read(env, path, source.kind != Kind::Project));
-    Ok(Some(scenarios.collect::<Result<_>>()?))
+
+    let config = source.config_file.as_ref().and_then(|file| absolute(file).ok());
+    let mut scenarios = Vec::new();
+    for path in paths {
+        match read_directory(env, source, &path)? {
+            Some(below) => scenarios.extend(below),
+            None if is_scenario(&path) && absolute(&path).ok() != config => {
+                scenarios.push(read(env, &path, source.kind != Kind::Project)?);
+            }
+            None => {}
+        }
+    }
+    Ok(Some(scenarios))
 }
 
 fn read(env: &Env, path: &Path, is_shared: bool) -> Result<Scenario> {
@@ -114,5 +127,9 @@ fn read(env: &Env, path: &Path, is_shared: bool) -> Result<Scenario> {
 /// Editors keep their lock and backup files hidden, or under another extension.
 fn is_scenario(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
-    !name.starts_with('.') && (name.ends_with(".toml") || name.ends_with(".json"))
+    !is_hidden(path) && (name.ends_with(".toml") || name.ends_with(".json"))
+}
+
+fn is_hidden(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
 }

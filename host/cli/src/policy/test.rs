@@ -1,7 +1,7 @@
 //! `headwater policy test`: builds a policy if necessary, and runs its scenarios.
 
-use super::check::{is_rules, rules_warnings};
-use super::files::{Source, configure, load};
+use super::check::is_rules;
+use super::files::{Source, check_rules, configure, load};
 use super::runner::Runner;
 use super::scenarios::{self, Scenario};
 use super::test_args::TestArgs;
@@ -13,7 +13,7 @@ use headwater_metadata::decision::Config;
 use headwater_node_api::Exit;
 use headwater_node_api::outages::Survive;
 use headwater_policy::Trial;
-use headwater_policy::rules::{UnreachedRule, unreached_rules};
+use headwater_policy::rules::{UnreachedRule, hidden_routes, unreached_rules};
 use serde_json::json;
 use std::path::PathBuf;
 
@@ -30,6 +30,7 @@ pub fn run(args: &TestArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
     let mut scenarios = find_scenarios(env, &source, &scenario_paths)?;
     let component = super::build::component_of(&source, env)?;
     let policy = load(&source, &component, "")?;
+    check_rules(&source, &policy)?;
     let name = &policy.description().name;
     scenarios::keep_for(&mut scenarios, name);
     ensure!(!scenarios.is_empty(), "found no scenario for the policy {name}: check `policy` in the files");
@@ -101,7 +102,7 @@ fn find_scenarios(env: &Env, source: &Source, paths: &[PathBuf]) -> anyhow::Resu
 }
 
 fn review_rules(policy: &Trial, rules: &Config, scenarios: &[Scenario]) -> RulesReview {
-    let mut review = RulesReview { warnings: rules_warnings(policy, rules), unreached: Vec::new() };
+    let mut review = RulesReview { warnings: hidden_routes(policy, rules), unreached: Vec::new() };
     let suites = Vec::from_iter(scenarios.iter().map(|scenario| &scenario.suite));
     match unreached_rules(policy, rules, &suites) {
         Ok(unreached) => review.unreached = unreached,

@@ -19,8 +19,6 @@ const NO_OUTAGES: &str = "cannot rehearse outages: the node runs an older releas
 
 pub enum Attempt {
     Done(Value, Box<Rehearsal>),
-    /// The node's release has no rehearsals.
-    Unsupported(anyhow::Error),
     /// There is no verdict, but an activation may still succeed.
     Failed(anyhow::Error),
 }
@@ -41,7 +39,7 @@ pub async fn run(
         // Explains a wrong URL.
         client.get("/admin/policies").await?;
         ensure!(!needs_outages, NO_OUTAGES);
-        return Ok(Attempt::Unsupported(anyhow::anyhow!("cannot rehearse: the node runs an older release")));
+        return Ok(Attempt::Failed(anyhow::anyhow!("cannot rehearse: the node runs an older release")));
     }
 
     let mut path = format!("{path}?step={FIRST_STEP}");
@@ -71,6 +69,8 @@ pub async fn run(
             response["passed"] = rehearsal.passed.into();
             response["gaps"] = rehearsal.gaps.clone().into();
             response["warnings"] = rehearsal.warnings.clone().into();
+            response["lifted"] = rehearsal.lifted.clone().into();
+            response["active_version"] = rehearsal.active_version.into();
             response["difference"] = json!(rehearsal.difference);
             response["outages"] = json!(rehearsal.outages);
             response["scenario"] = json!(rehearsal.scenario);
@@ -92,10 +92,12 @@ pub async fn run_active(
     request: &RehearsalRequest,
     all_steps: bool,
 ) -> Result<Rehearsal> {
-    let PolicyList { active, .. } = decode(&client.get("/admin/policies").await?)?;
-    match run(client, env, &active, request, all_steps).await? {
+    let PolicyList { active, settings, .. } = decode(&client.get("/admin/policies").await?)?;
+    // Otherwise it would be tried with the mode that an activation would give it.
+    let on_failure = request.survive.map(|_| settings.on_failure);
+    match run(client, env, &active, &RehearsalRequest { on_failure, ..request.clone() }, all_steps).await? {
         Attempt::Done(_, rehearsal) => Ok(*rehearsal),
-        Attempt::Unsupported(error) | Attempt::Failed(error) => Err(error),
+        Attempt::Failed(error) => Err(error),
     }
 }
 
@@ -121,7 +123,13 @@ pub fn render(rehearsal: &Rehearsal) -> String {
     };
     let mut lines = vec![format!("rehearsal {verdict}: {summary}")];
     lines.extend(lockouts.iter().map(|lockout| format!("  {lockout}")));
-    let examples = regressions.iter().flat_map(|regression| &regression.examples);
+
+    let fails_by_lifts = regressions.iter().any(|regression| regression.kind.is_lift());
+    if fails_by_lifts {
+        lines.extend(rehearsal.lifted.iter().map(|lift| format!("  {lift}")));
+    }
+    let examples =
+        regressions.iter().filter(|it| !it.kind.is_lift()).flat_map(|regression| &regression.examples);
     lines.extend(examples.map(|example| format!("  {}: {}", example.input, example.reason)));
     if let Some(difference) = &rehearsal.difference {
         for (label, changes) in [("requests", &difference.requests), ("placements", &difference.placements)] {
@@ -133,6 +141,9 @@ pub fn render(rehearsal: &Rehearsal) -> String {
     // Otherwise the examples above already have the stranded streams.
     if regressions.iter().all(|regression| regression.kind != RegressionKind::Stranded) {
         lines.extend(rehearsal.outages.iter().flat_map(outages::warnings));
+    }
+    if !fails_by_lifts {
+        lines.extend(rehearsal.lifted.iter().map(|lift| format!("warning: the policy {lift}")));
     }
     for (label, texts) in
         [("likely cause", causes), ("warning", warnings), ("incomplete", gaps), ("note", caveats)]

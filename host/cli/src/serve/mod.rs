@@ -70,7 +70,7 @@ fn stores(settings: &Settings) -> impl Iterator<Item = (&'static str, &str)> {
 }
 
 fn check_new_stores(settings: &Settings) -> Result<(), ConfigError> {
-    let is_single = settings.mode().is_container();
+    let is_single = settings.cluster.single;
     stores(settings)
         .try_for_each(|(flag, url)| nesting::check_new_store(flag, url, &settings.node.data, is_single))
 }

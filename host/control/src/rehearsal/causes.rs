@@ -11,7 +11,7 @@ const MAX_LISTED_LABELS: usize = 20;
 pub fn likely_causes(next: &View, streams: &Findings, requests: &Findings) -> Vec<String> {
     let mut causes = Vec::new();
     for regression in &streams.regressions {
-        if regression.kind == RegressionKind::Stranded {
+        if regression.kind == RegressionKind::Stranded || regression.kind.is_lift() {
             continue;
         }
         if regression.kind != RegressionKind::Refused {
@@ -24,9 +24,8 @@ pub fn likely_causes(next: &View, streams: &Findings, requests: &Findings) -> Ve
                 nodes.iter().flat_map(|node| &node.labels).map(|(key, value)| format!("{key}={value}"));
             causes.push(label_cause(regression.examples.iter().map(|it| &*it.reason), &labels.collect()));
         } else if regression.count == streams.cursor.tried {
-            causes.push(
-                "the policy refuses every stream; it does not request labels, so it sees none".to_owned(),
-            );
+            causes
+                .push("the policy refuses every stream; if it needs labels, it must request them".to_owned());
         }
     }
     causes.extend(requests.unknown_headers.iter().map(String::as_str).map(header_cause));

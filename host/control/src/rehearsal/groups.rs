@@ -1,12 +1,15 @@
 //! Sums up the requests whose result would change, by tenant and network.
 
 use super::recorded::Recorded;
-use headwater_node_api::routes::{describe_requests, last_seen};
-use headwater_policy::{ClassKey, Network};
-use std::collections::BTreeMap;
+use headwater_metadata::NodeId;
+use headwater_node_api::routes::{describe_operation, describe_requests, last_seen};
+use headwater_policy::{ClassKey, Network, Operation};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 const MAX_LINES: usize = 20;
+const MAX_NAMED_STREAMS: usize = 3;
 
 /// What the new policy does to some requests.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -118,6 +121,36 @@ pub(super) fn limit_lines(mut lines: Vec<String>, verb: &str) -> Vec<String> {
         lines.push(format!("{verb} {omitted} more kinds of requests"));
     }
     lines
+}
+
+/// Such as ``19 streams below `/audit/` (`/audit/1`, `/audit/2`, `/audit/3`, ...)``.
+pub(super) fn describe_streams(names: &BTreeSet<Arc<str>>) -> String {
+    let mut listed = Vec::from_iter(names.iter().take(MAX_NAMED_STREAMS).map(|name| format!("`{name}`")));
+    let (Some(first), Some(last)) = (names.first(), names.last()) else { return String::new() };
+    if first == last {
+        return listed.concat();
+    }
+
+    listed.extend((names.len() > MAX_NAMED_STREAMS).then(|| "...".to_owned()));
+    format!("{} streams below `{}` ({})", names.len(), shared_directory(first, last), listed.join(", "))
+}
+
+/// Such as `appends to, creates of and deletes of`.
+pub(super) fn describe_operations(operations: &BTreeSet<&'static str>) -> String {
+    if operations.len() == Operation::ALL.len() {
+        return "all requests for".to_owned();
+    }
+
+    let list = Vec::from_iter(operations.iter().copied().map(describe_operation)).join(", ");
+    match list.rsplit_once(", ") {
+        Some((others, last)) => format!("{others} and {last}"),
+        None => list,
+    }
+}
+
+pub(super) fn describe_nodes(ids: &BTreeSet<NodeId>) -> String {
+    let noun = if ids.len() == 1 { "node" } else { "nodes" };
+    format!("{noun} {}", Vec::from_iter(ids.iter().map(NodeId::to_string)).join(", "))
 }
 
 /// Such as `/billing/` of `/billing/a`.

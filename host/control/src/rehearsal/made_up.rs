@@ -1,17 +1,14 @@
 //! Makes up requests from the routes of `rules`, for what the recorded ones cannot show.
 
-use super::groups::{Effect, limit_lines};
+use super::groups::{Effect, describe_operations, limit_lines};
 use super::recorded::Recorded;
 use headwater_metadata::{NodeId, View};
-use headwater_node_api::routes::describe_operation;
 use headwater_policy::rules::{RouteScope, route_scopes};
 use headwater_policy::{ClassKey, Policies, RouteVerdict, SampledRequest};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt::Display;
 
 const MAX_REQUESTS: usize = 10_000;
-/// The number of operations that there are.
-const OPERATIONS: usize = 6;
 
 /// A request that meets the conditions of a route.
 pub(super) struct MadeUp<'a> {
@@ -109,9 +106,15 @@ pub(super) struct Suspicion<'a> {
     pub reason: String,
 }
 
+impl Suspicion<'_> {
+    pub fn is_lift_of_route(&self) -> bool {
+        self.effect == Effect::Admits && !self.made_up.is_part
+    }
+}
+
 /// The suspicions of one route and network.
 struct Group {
-    operations: BTreeSet<String>,
+    operations: BTreeSet<&'static str>,
     reason: String,
     /// Whether recorded requests show all of them.
     is_confirmed: bool,
@@ -129,7 +132,7 @@ pub(super) fn lines(suspicions: Vec<Suspicion<'_>>, confirmed: &[(Effect, &Sampl
         let part = is_part.then(|| describe_target(request.path(), request.client()));
         let first = Group { operations: BTreeSet::new(), reason, is_confirmed };
         let group = groups.entry((effect, route, part)).or_insert(first);
-        group.operations.insert(describe_operation(operation.as_str()));
+        group.operations.insert(operation.as_str());
         group.is_confirmed &= is_confirmed;
     }
 
@@ -140,7 +143,7 @@ pub(super) fn lines(suspicions: Vec<Suspicion<'_>>, confirmed: &[(Effect, &Sampl
             Some(_) if groups.contains_key(&(effect.clone(), route.clone(), None)) => continue,
             Some(part) => format!("{part} (a part of {route})"),
         };
-        let operations = list_operations(&group.operations);
+        let operations = describe_operations(&group.operations);
         let remark = match effect {
             Effect::Admits => "which are rejected now",
             _ => "which a merged class may include",
@@ -155,18 +158,5 @@ fn describe_target(path: &str, clients: Option<impl Display>) -> String {
     match clients {
         Some(clients) => format!("`{path}` from {clients}"),
         None => format!("`{path}`"),
-    }
-}
-
-/// Such as `appends to, creates of and deletes of`.
-fn list_operations(operations: &BTreeSet<String>) -> String {
-    if operations.len() == OPERATIONS {
-        return "all requests for".to_owned();
-    }
-
-    let list = Vec::from_iter(operations.iter().map(String::as_str)).join(", ");
-    match list.rsplit_once(", ") {
-        Some((others, last)) => format!("{others} and {last}"),
-        None => list,
     }
 }

@@ -1,5 +1,5 @@
 //! Finds the decisions that a policy would change, above all what it would refuse, reject or fail on that works
-//! under the active one, and what outages would do under it.
+//! under the active one, which of that one's rules it would lift, and what outages would do under it.
 //!
 //! The functions block, and their cost does not depend on the number of streams. Each call is one step, which
 //! takes a new sample and continues in it from a cursor.
@@ -11,18 +11,22 @@ mod made_up;
 mod moves;
 mod node_change;
 mod outages;
+mod permissions;
 mod placements;
 mod recorded;
 mod requests;
 mod router;
 mod sample;
+mod senders;
 mod situation;
+mod stream_requests;
 
 pub use causes::likely_causes;
 pub use node_change::node_change;
 pub use outages::{OutageOptions, has_zones};
+pub use permissions::lifted_constraints;
 pub use placements::placements;
-pub use requests::requests;
+pub use requests::{Requests, requests};
 
 use headwater_metadata::decision::Decision;
 use headwater_node_api::difference::DecisionChanges;
@@ -41,7 +45,7 @@ pub struct Findings {
     pub cursor: SampleCursor,
     /// How many are left for later steps.
     pub remaining: u64,
-    /// Those that would stop working.
+    /// Those that would stop working, and those that a rule would no longer stop.
     pub regressions: Vec<Regression>,
     /// How the decisions of this step would change.
     pub changes: DecisionChanges,
@@ -49,7 +53,9 @@ pub struct Findings {
     pub gaps: Vec<String>,
     /// Whose recent requests would be rejected.
     pub lockouts: Vec<String>,
-    /// The older and the made-up requests that would stop working, and those that would start to.
+    /// Which requests would be newly admitted, or which nodes newly permitted.
+    pub lifted: Vec<String>,
+    /// The older requests, and the made-up requests and streams, that would stop working.
     pub warnings: Vec<String>,
     /// Why the nodes may not know all clients.
     pub caveats: Vec<String>,

@@ -23,7 +23,7 @@ pub fn node_change(
     has_time: &dyn Fn() -> bool,
 ) -> Findings {
     let planner = Planner(policies);
-    let cases = sample::cases(before, before.policy_settings().config.text(), &policies.placements());
+    let cases = sample::cases(before, &[before.policy_settings().config.text()], &policies.placements());
     let name = |case: &Case| case.stream.name.clone();
     let mut layout = Layout::new(after.choices(), &[]);
     for _ in cases.iter().filter(|case| hash(name(case)) <= from.last) {

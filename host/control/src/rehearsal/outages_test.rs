@@ -57,7 +57,7 @@ fn view() -> View {
 /// The streams of each outage's busiest survivor, over steps of `step_size` streams.
 fn busiest(policy: &Counting, step_size: usize) -> Vec<u64> {
     let view = view();
-    let cases = sample::cases(&view, "", &[]);
+    let cases = sample::cases(&view, &[], &[]);
     assert_eq!(cases.len() as u64, STREAMS);
     let mut totals = vec![BTreeMap::<u64, u64>::new(); NODES as usize + 3];
     for (step, part) in cases.chunks(step_size).enumerate() {

@@ -1,7 +1,9 @@
 //! Places a sample of streams with both policies, and under outages.
 
+use super::groups::limit_lines;
 use super::moves::Moves;
 use super::outages::{OutageOptions, Outages, is_unchanged};
+use super::permissions::Permissions;
 use super::sample::{self, Case};
 use super::situation::{Participants, SITUATIONS, Situation};
 use super::{Findings, Harm, hash};
@@ -10,6 +12,7 @@ use headwater_metadata::{NodeId, Placement, Stream, View};
 use headwater_node_api::difference::DecisionChanges;
 use headwater_node_api::rehearsal::{RegressionKind, SampleCursor};
 use headwater_policy::{Planner, Policies};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Compares the policy of `next` with that of `active`, and tries outages under it, while `has_time` returns true.
@@ -29,19 +32,25 @@ pub fn placements(
         return findings;
     }
 
-    let cases = sample::cases(active, next.policy_settings().config.text(), &policies.placements());
+    let cases = sample::to_compare(policies, active, next);
     findings.is_made_up = cases.iter().all(|case| case.is_made_up);
     let planner = Planner(policies);
     let mut outages = Outages::new(&planner, active, next, options, &cases);
-    for case in cases.iter().filter(|case| hash(name(case)) <= from.last) {
+    // A name that only the active configuration suggests stands for no stream that an outage could strand.
+    let own_names = sample::made_up_names(next.policy_settings().config.text());
+    let may_exist =
+        |case: &Case| !case.is_made_up || !case.is_configured || own_names.contains(&*case.stream.name);
+    for case in cases.iter().filter(|case| may_exist(case) && hash(name(case)) <= from.last) {
         outages.assume(case);
     }
 
     let compares = options.drain.is_none() && !is_unchanged(active, next);
+    let rule_names = if compares { names_of_rules(policies, next) } else { BTreeSet::new() };
     let mut moves = Moves::default();
+    let mut permissions = Permissions::new(&planner, active, next);
     findings.try_each(cases, name, has_time, |findings, case| {
         let proposer = case.proposer.unwrap_or(nodes[findings.cursor.tried as usize % nodes.len()].id);
-        let outage = outages.try_stream(&case, proposer);
+        let outage = may_exist(&case).then(|| outages.try_stream(&case, proposer)).flatten();
         let regression =
             compares.then(|| regression(&planner, active, next, &case.stream, proposer)).flatten();
 
@@ -54,16 +63,31 @@ pub fn placements(
             findings.changes.unchanged += 1;
         }
 
+        if compares {
+            permissions.try_stream(findings, &case, proposer);
+        }
+
         if let Some((situation, decision)) = regression {
-            add_regression(findings, &case, situation, &decision);
+            let is_guess = case.is_made_up && !rule_names.contains(&*case.stream.name);
+            add_regression(findings, &case, situation, &decision, is_guess);
         } else if let Some((lost, decision)) = outage {
             add_outage(findings, next, &case, &lost, &decision);
         }
     });
 
     findings.changes.details = moves.lines();
+    findings.lifted = permissions.lines();
+    findings.warnings = limit_lines(findings.warnings, "the policy refuses");
     let (outages, scenario) = outages.finish();
     Findings { outages, scenario, ..findings }
+}
+
+/// The made-up names for which the policy of `view` has a rule. Only `rules` is known to accept them.
+fn names_of_rules(policies: &Policies, view: &View) -> BTreeSet<String> {
+    let config = &view.policy_settings().config;
+    let trial = policies.trial_configured(view.active_policy().policy, config);
+    let is_rules = trial.is_ok_and(|trial| trial.description().name == "rules");
+    sample::made_up_names(if is_rules { config.text() } else { "" })
 }
 
 fn name(case: &Case) -> Arc<str> {
@@ -79,11 +103,12 @@ fn first_node(placement: &dyn Placement, view: &View, stream: &Stream, proposer:
 fn count_change(
     changes: &mut DecisionChanges,
     moves: &mut Moves,
-    name: &str,
+    name: &Arc<str>,
     [now, next]: [Option<NodeId>; 2],
 ) {
     let Some(node) = next.filter(|_| next != now) else {
         changes.unchanged += 1;
+        moves.add_unchanged(name.clone());
         return;
     };
 
@@ -92,10 +117,25 @@ fn count_change(
     } else {
         changes.newly_admitted += 1;
     }
-    moves.add(name, now, node);
+    moves.add(name.clone(), now, node);
 }
 
-fn add_regression(findings: &mut Findings, case: &Case, situation: Situation, decision: &Decision) {
+/// `is_guess` tells that the policy may never be asked for such a name, and so may refuse it.
+fn add_regression(
+    findings: &mut Findings,
+    case: &Case,
+    situation: Situation,
+    decision: &Decision,
+    is_guess: bool,
+) {
+    if is_guess && !decision.failed {
+        let name = &case.stream.name;
+        findings
+            .warnings
+            .push(format!("the policy refuses the made-up stream `{name}`: {}", decision.reason));
+        return;
+    }
+
     let remark = match situation.trigger {
         Trigger::FirstUse if case.is_made_up => " (if created)",
         _ => situation.remark,

@@ -1,6 +1,7 @@
 //! Routes one request with both policies, and tells how its result would change.
 
 use super::Harm;
+use super::groups::Effect;
 use headwater_metadata::decision::OnFailure;
 use headwater_metadata::{Digest, NodeId, View};
 use headwater_node_api::rehearsal::RegressionKind;
@@ -11,13 +12,19 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Stands for the value of a header that was not recorded.
-const MADE_UP_VALUE: &str = "example";
+pub(super) const MADE_UP_VALUE: &str = "example";
 
 /// What a policy does to a request, if it does not route it.
 pub(super) struct Problem {
     pub harm: Harm,
     pub kind: RegressionKind,
     pub reason: String,
+}
+
+impl Problem {
+    pub fn effect(&self) -> Effect {
+        if self.kind == RegressionKind::Rejected { Effect::Rejects } else { Effect::FailsOn }
+    }
 }
 
 /// An admitted request, in a state in which the new policy does worse.
@@ -34,6 +41,8 @@ pub(super) enum Change {
     Rejected(String),
     /// With the present rejection.
     Admitted(String),
+    /// The active policy fails on it, which is no rule.
+    Repaired,
     /// Such as `forward instead of redirect`.
     SentElsewhere(String),
     /// Such as `429 slow down instead of 403 closed`.
@@ -45,6 +54,8 @@ pub(super) enum Change {
 pub(super) struct Routers<'a> {
     pub active: Router<'a>,
     pub next: Router<'a>,
+    /// Whether nodes forward what a policy would redirect.
+    pub forwards: bool,
 }
 
 impl Routers<'_> {
@@ -65,6 +76,29 @@ impl Routers<'_> {
         (change, worse)
     }
 
+    /// Whether a made-up request would be newly admitted, rejected or failed on, with the reason of the rejection.
+    pub fn effect(&self, node: NodeId, request: &SampledRequest) -> Option<(Effect, String)> {
+        let harm = |problem: &Option<Problem>| problem.as_ref().map_or(Harm::None, |it| it.harm);
+        let now = self.active.problem(node, request);
+        let next = self.next.problem(node, request);
+        if harm(&next) > harm(&now) {
+            return next.map(|problem| (problem.effect(), problem.reason));
+        }
+
+        let is_admitted = harm(&now) == Harm::Error && harm(&next) != Harm::Error;
+        let is_rule = |problem: &Problem| problem.kind == RegressionKind::Rejected || next.is_some();
+        now.filter(|problem| is_admitted && is_rule(problem)).map(|problem| (Effect::Admits, problem.reason))
+    }
+
+    /// Whether either policy's replay satisfies `test`.
+    pub fn any(&self, test: impl Fn(&RouteReplay) -> bool) -> bool {
+        self.replays().any(test)
+    }
+
+    pub fn replays(&self) -> impl Iterator<Item = &RouteReplay> {
+        self.active.replay.iter().chain(&self.next.replay)
+    }
+
     fn change(&self, node: NodeId, request: &SampledRequest, last: &RouteVerdict) -> Change {
         // The active policy may only reject it because a header was not recorded.
         let may_work = !last.is_rejection() && !self.active.unknown_headers(request).is_empty();
@@ -77,11 +111,17 @@ impl Routers<'_> {
                     "{next_status} {next_reason} instead of {status} {reason}"
                 ))
             }
+            (Action::Reject(..), _) if self.effect(node, request).is_none() => Change::Repaired,
             (Action::Reject(status, reason), _) => Change::Admitted(format!("{status} {reason}")),
             (_, Action::Reject(status, reason)) => Change::Rejected(format!("{status} {reason}")),
-            // The node forwards it under both, as with `--routing forward`.
+            // The node forwards it under both.
             (Action::Route(Decision::Redirect(owner)), Action::Route(Decision::Forward(next_owner)))
-                if owner == next_owner && *last == RouteVerdict::Forward =>
+                if owner == next_owner && (self.forwards || *last == RouteVerdict::Forward) =>
+            {
+                Change::None
+            }
+            (Action::Route(Decision::Forward(owner)), Action::Route(Decision::Redirect(next_owner)))
+                if owner == next_owner && self.forwards =>
             {
                 Change::None
             }
@@ -94,7 +134,7 @@ impl Routers<'_> {
 
     /// Tries the recorded state of the request's stream, and then all others.
     fn find_worse(&self, node: NodeId, request: &SampledRequest) -> Option<Worse> {
-        let Routers { active, next } = self;
+        let Routers { active, next, .. } = self;
         // A header that only the active policy misses must not excuse the new one.
         let is_comparable = active.unknown_headers(request).is_subset(&next.unknown_headers(request));
 

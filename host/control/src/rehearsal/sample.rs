@@ -3,7 +3,7 @@
 use headwater_metadata::{
     Expiry, NodeId, Ownership, Position, Runs, Stream, StreamEpoch, StreamId, View, canonical_name,
 };
-use headwater_policy::PlacementRecord;
+use headwater_policy::{PlacementRecord, Policies};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -20,6 +20,8 @@ pub(super) struct Case {
     pub proposer: Option<NodeId>,
     /// Whether no such stream is known to have existed.
     pub is_made_up: bool,
+    /// Whether it stands for a path in a configuration.
+    pub is_configured: bool,
 }
 
 impl Case {
@@ -30,17 +32,14 @@ impl Case {
 }
 
 /// At least one case, and each name once.
-pub(super) fn cases(view: &View, config: &str, placements: &[PlacementRecord]) -> Vec<Case> {
-    let existing = |stream: &Arc<Stream>| Case { stream: stream.clone(), proposer: None, is_made_up: false };
+pub(super) fn cases(view: &View, configs: &[&str], placements: &[PlacementRecord]) -> Vec<Case> {
+    let known = |stream, proposer| Case { stream, proposer, is_made_up: false, is_configured: false };
+    let existing = |stream: &Arc<Stream>| known(stream.clone(), None);
     let under = |prefix: &str| {
         let exact = view.stream_by_name(prefix).filter(|stream| !stream.deleted);
         exact.or_else(|| next(view, prefix, prefix)).map(existing).unwrap_or_else(|| {
-            let name = [prefix, if prefix.ends_with('/') { MADE_UP_SEGMENT } else { "" }].concat();
-            Case {
-                stream: unplaced(view.next_stream_id(), &name, "application/json"),
-                proposer: None,
-                is_made_up: true,
-            }
+            let stream = unplaced(view.next_stream_id(), &made_up_name(prefix), "application/json");
+            Case { is_made_up: true, ..known(stream, None) }
         })
     };
 
@@ -48,12 +47,16 @@ pub(super) fn cases(view: &View, config: &str, placements: &[PlacementRecord]) -
         let id = StreamId(record.id);
         let stream =
             view.stream(id).cloned().unwrap_or_else(|| unplaced(id, &record.stream, &record.content_type));
-        Case { stream, proposer: Some(NodeId(record.proposer)), is_made_up: false }
+        known(stream, Some(NodeId(record.proposer)))
     };
+
+    let prefixes = BTreeSet::from_iter(configs.iter().flat_map(|config| prefixes_in(config)));
+    let configured = Vec::from_iter(prefixes.iter().map(|prefix| under(prefix)));
+    let configured_names = BTreeSet::from_iter(configured.iter().map(|case| case.stream.name.clone()));
 
     let mut cases: Vec<Case> =
         placements.iter().rev().step_by(placements.len().div_ceil(RECENT).max(1)).map(recent).collect();
-    cases.extend(paths_in(config).take(CONFIGURED).map(|prefix| under(&prefix)));
+    cases.extend(configured);
     cases.extend(by_prefix(view, BY_PREFIX).into_iter().map(existing));
     cases.extend(by_id(view).map(existing));
     if cases.is_empty() {
@@ -62,15 +65,35 @@ pub(super) fn cases(view: &View, config: &str, placements: &[PlacementRecord]) -
 
     let mut names = BTreeSet::new();
     cases.retain(|case| names.insert(case.stream.name.clone()));
+    for case in &mut cases {
+        case.is_configured = configured_names.contains(&case.stream.name);
+    }
     cases
 }
 
+/// The cases for comparing the policies of two views.
+pub(super) fn to_compare(policies: &Policies, active: &View, next: &View) -> Vec<Case> {
+    cases(active, &[next, active].map(|view| view.policy_settings().config.text()), &policies.placements())
+}
+
 /// The words of a configuration that look like paths. A policy probably treats them specially, whatever its format.
-fn paths_in(config: &str) -> impl Iterator<Item = String> {
+pub(super) fn paths_in(config: &str) -> impl Iterator<Item = &str> {
     let lines = config.lines().filter_map(|line| line.split('#').next());
     let words = lines.flat_map(|line| line.split(|c: char| c.is_whitespace() || "\"'=,".contains(c)));
-    let paths = words.filter(|word| word.starts_with('/') && !word.starts_with("//"));
-    paths.map(|path| canonical_name(&path.replace('*', MADE_UP_SEGMENT)).into_owned())
+    words.filter(|word| word.starts_with('/') && !word.starts_with("//")).take(CONFIGURED)
+}
+
+/// The names that stand for the paths of a configuration, where there is no stream.
+pub(super) fn made_up_names(config: &str) -> BTreeSet<String> {
+    prefixes_in(config).map(|prefix| made_up_name(&prefix)).collect()
+}
+
+fn prefixes_in(config: &str) -> impl Iterator<Item = String> {
+    paths_in(config).map(|path| canonical_name(&path.replace('*', MADE_UP_SEGMENT)).into_owned())
+}
+
+fn made_up_name(prefix: &str) -> String {
+    [prefix, if prefix.ends_with('/') { MADE_UP_SEGMENT } else { "" }].concat()
 }
 
 /// A uniform sample, which finds what is common anywhere in a name.
@@ -211,7 +234,7 @@ mod tests {
     #[test]
     fn names_are_made_up_only_where_there_is_no_stream() {
         let made_up = |view: &View, config: &str| {
-            let cases = cases(view, config, &[]).into_iter().filter(|case| case.is_made_up);
+            let cases = cases(view, &[config], &[]).into_iter().filter(|case| case.is_made_up);
             cases.map(|case| case.stream.name.to_string()).collect::<Vec<_>>()
         };
         let config = "a = '/z/' # not /this\nb=\"/t/*/rooms/\"\nc = '10.0.0.0/8'";

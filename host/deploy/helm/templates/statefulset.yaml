@@ -71,7 +71,9 @@ spec:
             {{- end }}
             {{- with $policy.component }}
             - {{ print "--initial-policy=" . | quote }}
-            - --initial-policy-on-failure={{ $policy.onFailure | default "fallback" }}
+            {{- with $policy.onFailure }}
+            - --initial-policy-on-failure={{ . }}
+            {{- end }}
             {{- end }}
             {{- if $policy.config }}
             - --initial-policy-config=/etc/headwater/initial-policy/config

@@ -158,6 +158,11 @@ impl Frontend {
         self.shared.overload()
     }
 
+    /// Whether the node forwards the requests that a policy would redirect.
+    pub fn forwards(&self) -> bool {
+        self.shared.settings.routing == crate::Routing::Forward
+    }
+
     /// Ends live reads and [`listen`](crate::listen). Requests in flight finish.
     pub fn stop(&self) {
         self.shared.stop.send_replace(true);

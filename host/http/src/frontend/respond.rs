@@ -202,7 +202,7 @@ impl Frontend {
         }
 
         let credential = exchange.credential.take_if(|_| head.method == Method::GET);
-        if credential.is_some() || exchange.present.credentials {
+        if credential.is_some() || exchange.present.credentials || self.depends_on_client(head) {
             response::make_private(response.headers_mut());
         }
         if let (Some(auth), Some(credential)) = (&self.shared.auth, credential) {
@@ -218,6 +218,14 @@ impl Frontend {
             }
             cors::restrict(&self.shared.settings, &head.headers, response.headers_mut());
         }
+    }
+
+    /// Whether the policy might reject the same read from another client.
+    fn depends_on_client(&self, head: &request::Parts) -> bool {
+        let policies = &self.shared.policies;
+        head.method == Method::GET
+            && policies.routes_by_request()
+            && policies.reads_depend_on_client(&headwater_metadata::canonical_name(head.uri.path()))
     }
 
     fn count_response(&self, sender: Sender, status: StatusCode) {

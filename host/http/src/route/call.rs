@@ -1,17 +1,21 @@
 //! Calls the policy and turns its rejections into responses.
 
+use super::client_address;
 use super::input::PolicyInput;
 use super::validate::{self, Route};
 use crate::error::{Problem, RETRY_AFTER};
+use crate::request::Sender;
 use headwater_env::{Backoff, count};
 use headwater_metadata::{Effective, View, canonical_name};
-use headwater_policy::{Action, Decision, Operation, Ownership, RouteRequest};
+use headwater_policy::{Action, Decision, Memory, Operation, Ownership, RouteRequest};
 use http::Method;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a request waits for this node to load the active policy.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(2);
+const HIDDEN_CLIENT: &str = "the policy admits only some addresses, and this request came through a proxy. Name the \
+    proxy in the node's --trusted-proxy, and have it send X-Forwarded-For";
 
 impl PolicyInput<'_> {
     /// Returns the current view once requests can be routed under it.
@@ -60,7 +64,28 @@ impl PolicyInput<'_> {
         }
 
         policies.shadow_request(operation, ownership, &route.action, Some(self));
+        if route.used_request && self.passes_for_its_proxy(operation, ownership) {
+            return Err(Problem::rejected(403, HIDDEN_CLIENT));
+        }
         Ok(route)
+    }
+
+    /// Whether the policy has admitted the request only for an address that is not the client's.
+    fn passes_for_its_proxy(&self, operation: Operation, ownership: Ownership) -> bool {
+        let Some(connection) = self.connection.filter(|_| self.sender == Sender::Client) else {
+            return false;
+        };
+        if !client_address::is_hidden(
+            connection.remote,
+            &self.head.headers,
+            &self.shared.settings.trusted_proxies,
+        ) {
+            return false;
+        }
+
+        let here = self.shared.node;
+        let request = RouteRequest { here, operation, ownership, memory: Memory::Kept, request: Some(self) };
+        self.shared.policies.rejects_unknown_address(request)
     }
 
     /// Records what this node does with a request. That may differ from its route, because not every request can be

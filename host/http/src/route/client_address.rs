@@ -1,5 +1,6 @@
 //! Determines the client's address. Pure.
 
+use headwater_node_protocol::headers::is_proxied;
 use http::{HeaderMap, HeaderName};
 use ipnet::IpNet;
 use std::net::{IpAddr, SocketAddr};
@@ -12,19 +13,28 @@ const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 ///
 /// `Forwarded` is not a fallback: a proxy passes on the header that it does not set, so clients could forge it.
 pub fn resolve(remote: IpAddr, headers: &HeaderMap, trusted: &[IpNet]) -> Option<IpAddr> {
-    let is_trusted = |address: IpAddr| trusted.iter().any(|network| network.contains(&address));
     let mut client = remote.to_canonical();
-    if is_trusted(client) {
+    if is_trusted(client, trusted) {
         let lines = headers.get_all(FORWARDED_FOR).into_iter().rev();
         let hops = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
         for hop in hops.map(<[u8]>::trim_ascii).filter(|hop| !hop.is_empty()) {
             client = parse(hop)?;
-            if !is_trusted(client) {
+            if !is_trusted(client, trusted) {
                 break;
             }
         }
     }
     Some(client)
+}
+
+/// Whether [`resolve`] returns the address of a proxy, because that is not trusted or does not name its client.
+pub fn is_hidden(remote: IpAddr, headers: &HeaderMap, trusted: &[IpNet]) -> bool {
+    is_proxied(headers)
+        && !(is_trusted(remote.to_canonical(), trusted) && headers.contains_key(FORWARDED_FOR))
+}
+
+fn is_trusted(address: IpAddr, trusted: &[IpNet]) -> bool {
+    trusted.iter().any(|network| network.contains(&address))
 }
 
 /// The client of a request that another node forwarded.
@@ -44,6 +54,25 @@ fn parse(hop: &[u8]) -> Option<IpAddr> {
 mod tests {
     use super::*;
     use http::HeaderValue;
+
+    #[test]
+    fn a_client_is_hidden_by_a_proxy_that_is_not_trusted_or_does_not_name_it() {
+        let trusted = ["10.0.0.0/8".parse().unwrap()];
+        for (remote, name, expected) in [
+            ("192.0.2.1", "accept", false),
+            ("192.0.2.1", "forwarded", true),
+            ("192.0.2.1", "x-forwarded-for", true),
+            ("192.0.2.1", "x-forwarded-proto", true),
+            ("10.0.0.1", "accept", false),
+            ("10.0.0.1", "x-forwarded-for", false),
+            ("10.0.0.1", "x-forwarded-host", true),
+        ] {
+            let mut headers =
+                HeaderMap::from_iter([(HeaderName::from_static(name), HeaderValue::from_static("a"))]);
+            headwater_node_protocol::headers::mark_https(&mut headers);
+            assert_eq!(is_hidden(remote.parse().unwrap(), &headers, &trusted), expected, "{remote} {name}");
+        }
+    }
 
     #[test]
     fn only_trusted_proxies_can_name_the_client() {

@@ -5,7 +5,7 @@ use crate::capacity::overload::ClientConnection;
 use crate::request::Sender;
 use crate::shared::Shared;
 use headwater_node_auth::signature;
-use headwater_policy::RequestSource;
+use headwater_policy::{RequestSource, normalize_host};
 use http::{header, request};
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -58,18 +58,10 @@ fn unsigned(value: &[u8]) -> &[u8] {
     memchr::memmem::find(value, signature::PARAMETER.as_bytes()).map_or(value, |at| &value[..at])
 }
 
-/// The requested host in lower case, without user information, trailing dot or port.
 fn host(head: &request::Parts) -> Cow<'_, str> {
     let authority = head.uri.authority().map(|authority| authority.as_str());
     let authority = authority.or_else(|| head.headers.get(header::HOST)?.to_str().ok()).unwrap_or_default();
-    let host = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
-    let host = host.rsplit_once(':').filter(|_| !host.ends_with(']')).map_or(host, |(host, _)| host);
-    let host = host.trim_end_matches('.');
-    if host.bytes().any(|byte| byte.is_ascii_uppercase()) {
-        host.to_ascii_lowercase().into()
-    } else {
-        host.into()
-    }
+    normalize_host(authority)
 }
 
 #[cfg(test)]

@@ -20,6 +20,8 @@ pub struct Route {
     pub policy: Option<Digest>,
     /// The policy's decision was invalid.
     pub overruled: bool,
+    /// The policy saw the request.
+    pub used_request: bool,
 }
 
 /// Converts ownership to the policy's type.
@@ -56,7 +58,7 @@ pub fn route(here: NodeId, ownership: Ownership, decide: impl Fn(Memory, NodeId)
 
     let action = if stands { outcome.action } else { Action::Route(native_route(here, ownership)) };
     let policy = outcome.policy.filter(|_| stands && outcome.fallback.is_none());
-    Route { action, ownership, policy, overruled: !stands }
+    Route { action, ownership, policy, overruled: !stands, used_request: outcome.used_request }
 }
 
 /// The one node that can serve the stream now, if there is just one.

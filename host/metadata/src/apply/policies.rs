@@ -8,7 +8,7 @@ use crate::decision::{Config, Deployment, MAX_CONFIG, OnFailure, Probation, Sett
 use crate::digest::sha256;
 use crate::model::*;
 use crate::records::*;
-use crate::version::V21;
+use crate::version::{V21, V22};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,9 @@ pub const MAX_COMPONENT: usize = 8 << 20;
 pub const MAX_COMPONENTS: usize = 2 * MAX_COMPONENT;
 /// Maximum number of stored policies.
 pub const MAX_POLICIES: usize = 32;
-/// Maximum length of the audit trail.
+/// How many more policies fit from cluster version 22, for dry runs.
+const SPARE_POLICIES: usize = 8;
+/// Maximum length of the audit trail. From cluster version 22, uploads have as many entries of their own.
 const MAX_AUDIT: usize = 256;
 /// Size limit for the name and the reason in an audit entry.
 const MAX_REASON_BYTES: usize = 1000;
@@ -39,11 +41,13 @@ impl Apply<'_> {
 
         let digest = sha256(component);
         let known = self.state.policy(digest);
-        if known.is_none() && self.state.policies().count() >= MAX_POLICIES {
+        let (spare_policies, spare_bytes) =
+            if self.state.version >= V22 { (SPARE_POLICIES, MAX_COMPONENT) } else { (0, 0) };
+        if known.is_none() && self.state.policies().count() >= MAX_POLICIES + spare_policies {
             return Err(Rejection::TooLarge(format!("there are {MAX_POLICIES} policies, remove one first")));
         }
         let there: usize = self.state.policies().map(|policy| policy.component.len()).sum();
-        if known.is_none() && there + component.len() > MAX_COMPONENTS {
+        if known.is_none() && there + component.len() > MAX_COMPONENTS + spare_bytes {
             return Err(Rejection::TooLarge(format!(
                 "with this one the policies have more than {MAX_COMPONENTS} bytes, remove one first"
             )));
@@ -270,7 +274,14 @@ impl Apply<'_> {
         let audit = Audit { index, at_ms, by, change, policy, name, why };
         let trail = self.state.audit.map();
         let next = trail.get_max().map_or(0, |(number, _)| number + 1);
-        let oldest = trail.get_min().map(|(number, _)| *number).filter(|_| trail.len() >= MAX_AUDIT);
+
+        // Dry runs upload and remove components, which must not displace the record of activations.
+        let competes =
+            |entry: &Audit| self.state.version < V22 || is_upload(entry.change) == is_upload(change);
+        let rivals =
+            Vec::from_iter(trail.iter().filter(|(_, entry)| competes(entry)).map(|(number, _)| *number));
+        let oldest = rivals.first().copied().filter(|_| rivals.len() >= MAX_AUDIT);
+
         self.state.audit.insert(next, audit);
         if self.state.version >= V21
             && let Some(settings) = self.settings_to_audit(change)
@@ -293,6 +304,10 @@ impl Apply<'_> {
             _ => None,
         }
     }
+}
+
+fn is_upload(change: PolicyChange) -> bool {
+    matches!(change, PolicyChange::Put | PolicyChange::Refused | PolicyChange::Removed)
 }
 
 fn cut(text: &str) -> Arc<str> {

@@ -297,7 +297,7 @@ fn shadow_policy_does_not_decide() {
 
 #[test]
 fn component_size_and_count_are_limited() {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::at_version(crate::version::V22);
     let one = session(1, 100);
     let largest_of = |byte| vec![byte; MAX_COMPONENT];
     let too_large = vec![0; MAX_COMPONENT + 1];
@@ -305,14 +305,29 @@ fn component_size_and_count_are_limited() {
     let mut copy = cluster.state.clone();
     let outcome = copy.apply_command(index, one, 0, &put("p", &too_large), &cluster.placement);
     assert!(matches!(rejected(outcome), Rejection::TooLarge(_)));
-    for (fits, byte) in [(true, 1), (true, 2), (false, 3)] {
+    for (fits, byte) in [(true, 1), (true, 2), (true, 3), (false, 4)] {
         let outcome = copy.apply_command(index, one, 0, &put("p", &largest_of(byte)), &cluster.placement);
         assert_eq!(matches!(outcome, Outcome::Applied(_)), fits, "{byte} of the largest");
     }
-    for n in 0..MAX_POLICIES {
+    for n in 0..MAX_POLICIES + 8 {
         applied(cluster.propose(one, put("p", &n.to_le_bytes())));
     }
     assert!(matches!(rejected(cluster.propose(one, put("p", b"one more"))), Rejection::TooLarge(_)));
+}
+
+#[test]
+fn uploads_do_not_displace_an_activation_from_the_audit_trail() {
+    let mut cluster = Cluster::at_version(crate::version::V22);
+    let one = session(1, 100);
+    applied(cluster.propose(one, put("kept", b"kept")));
+    applied(cluster.propose(one, Command::ActivatePolicy { policy: crate::sha256(b"kept"), after: None }));
+
+    for _ in 0..200 {
+        applied(cluster.propose(one, put("tried", b"tried")));
+        applied(cluster.propose(one, Command::RemovePolicy { policy: crate::sha256(b"tried") }));
+    }
+    assert_eq!(cluster.state.audit().next().map(|entry| entry.change), Some(crate::PolicyChange::Activated));
+    assert_eq!(cluster.state.audit().count(), 257);
 }
 
 #[test]

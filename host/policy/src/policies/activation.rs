@@ -3,6 +3,7 @@
 use super::{NotReady, Policies, PolicyEntry};
 use crate::engine::Limits;
 use crate::routing::{ClassFilter, ClassReport, Pool, RecentFaults, RouteReplay, ShadowVerdict};
+use crate::rules::{RouteScope, route_scopes};
 use crate::shadow::Shadow;
 use headwater_metadata::decision::{Config, Settings};
 use headwater_metadata::{Digest, NodeId, State};
@@ -14,6 +15,8 @@ pub(crate) struct Activation {
     pub settings: Settings,
     pub routing: Pool,
     pub recent_faults: RecentFaults,
+    /// Set if the policy is `rules`, and has routes.
+    pub routes: Option<Vec<RouteScope>>,
 }
 
 impl Activation {
@@ -51,9 +54,14 @@ impl Policies {
         let (compiled, prepared) = entry.configure(&settings.config)?;
         let routing =
             Pool::new(compiled.routing.with(prepared), Limits::STANDARD, self.options.routing_instances);
+        let trial =
+            routing.program().needs_request().then(|| self.trial_configured(digest, &settings.config).ok());
+        let routes =
+            trial.flatten().map(|trial| route_scopes(&trial, &settings.config)).filter(|it| !it.is_empty());
+
         let settings = settings.clone();
         let recent_faults = RecentFaults::default();
-        self.active.store(Some(Arc::new(Activation { entry, settings, routing, recent_faults })));
+        self.active.store(Some(Arc::new(Activation { entry, settings, routing, recent_faults, routes })));
         self.requests.policy_changed();
         Ok(())
     }

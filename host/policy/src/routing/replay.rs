@@ -25,6 +25,21 @@ impl RouteReplay {
         self.pool.program().needs_request()
     }
 
+    /// Whether the policy is given the requested host.
+    pub fn reads_host(&self) -> bool {
+        self.reads_requests() && self.pool.program().fields().host
+    }
+
+    /// Whether the policy is given the client's address.
+    pub fn reads_client(&self) -> bool {
+        self.reads_requests() && self.pool.program().fields().client
+    }
+
+    /// The headers that the policy reads.
+    pub fn headers(&self) -> &[String] {
+        self.pool.program().headers()
+    }
+
     /// The headers that the policy reads and that were not recorded with `request`. They are absent in a replay.
     pub fn unknown_headers(&self, request: &SampledRequest) -> BTreeSet<&str> {
         let headers = self.pool.program().headers().iter();

@@ -3,7 +3,7 @@
 use super::{Memory, Operation, Ownership};
 use crate::config::RequestFields;
 use crate::program::Program;
-use headwater_metadata::NodeId;
+use headwater_metadata::{NodeId, canonical_name};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -85,6 +85,20 @@ impl RequestData {
         RequestData::copy(&Masked(source, program.fields()), program.headers())
     }
 
+    /// Spells a handwritten request as a node would present it.
+    pub(crate) fn normalize(&mut self) {
+        if !self.path.is_empty() {
+            let path = self.path.split(['?', '#']).next().unwrap_or_default();
+            let slash = if path.starts_with('/') { "" } else { "/" };
+            self.path = canonical_name(&format!("{slash}{path}")).into_owned();
+        }
+
+        self.host = normalize_host(self.host.trim()).into_owned();
+        for value in self.headers.values_mut() {
+            *value = value.trim_ascii().to_owned();
+        }
+    }
+
     /// Such as `read /a from 10.0.0.1`. It has no header.
     pub(crate) fn describe(&self, operation: Operation) -> String {
         let from = self.client.map(|client| format!(" from {client}")).unwrap_or_default();
@@ -130,6 +144,18 @@ impl RequestSource for RequestData {
     }
 }
 
+/// The host of an authority in lower case, without user information, trailing dot or port.
+pub fn normalize_host(authority: &str) -> Cow<'_, str> {
+    let host = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
+    let host = host.rsplit_once(':').filter(|_| !host.ends_with(']')).map_or(host, |(host, _)| host);
+    let host = host.trim_end_matches('.');
+    if host.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        host.to_ascii_lowercase().into()
+    } else {
+        host.into()
+    }
+}
+
 /// The size that [`MAX_HEADER_BYTES`] limits.
 pub(super) fn header_bytes(source: &dyn RequestSource, names: &[String]) -> usize {
     let values = names.iter().filter_map(|name| source.header(name));
@@ -161,6 +187,24 @@ pub(crate) fn check_headers(names: &[String]) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_handwritten_request_is_spelled_as_by_a_node() {
+        for (path, expected) in [("/ü/%7e/../a?live=sse", "/%C3%BC/a"), ("a/b", "/a/b"), ("", "")] {
+            let headers = BTreeMap::from([("x-tenant".to_owned(), " a ".to_owned())]);
+            let mut request = RequestData {
+                path: path.to_owned(),
+                host: "API.example.:8443".to_owned(),
+                client: None,
+                headers,
+            };
+            request.normalize();
+            assert_eq!(
+                [&request.path, &request.host, &request.headers["x-tenant"]],
+                [expected, "api.example", "a"]
+            );
+        }
+    }
 
     #[test]
     fn credentials_and_invalid_header_names_are_rejected() {

@@ -54,7 +54,7 @@ impl SampledRequest {
     }
 
     /// A request for a stream that does not exist, without a host or headers.
-    pub(crate) fn made_up(operation: Operation, name: &str, client: Option<IpAddr>) -> SampledRequest {
+    pub fn made_up(operation: Operation, name: &str, client: Option<IpAddr>) -> SampledRequest {
         let data = RequestData { path: name.to_owned(), client, ..RequestData::default() };
         SampledRequest { operation, ownership: Ownership::Unregistered, data, known_headers: Vec::new() }
     }
@@ -77,6 +77,28 @@ impl SampledRequest {
     /// The stream name.
     pub fn path(&self) -> &str {
         &self.data.path
+    }
+
+    /// The requested host.
+    pub fn host(&self) -> &str {
+        &self.data.host
+    }
+
+    /// The value of a header that was recorded.
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.data.headers.get(name).map(String::as_str)
+    }
+
+    /// A copy for this host.
+    pub fn with_host(&self, host: &str) -> SampledRequest {
+        let mut copy = self.clone();
+        copy.data.host = host.to_owned();
+        copy
+    }
+
+    /// The same request with another operation.
+    pub fn into_operation(self, operation: Operation) -> SampledRequest {
+        SampledRequest { operation, ..self }
     }
 
     /// A copy for this stream and from this client.

@@ -4,21 +4,12 @@
 //! longer path, and only a `*` matches a `*`. In the same way, an unknown address stands for all clients.
 
 use super::{RouteProbe, Rule, Rules};
-use crate::routing::{Operation, RequestData};
+use crate::routing::RequestData;
 use crate::trial::Trial;
 use headwater_metadata::decision::Config;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
-
-pub(super) const OPERATIONS: [Operation; 6] = [
-    Operation::Create,
-    Operation::Append,
-    Operation::Read,
-    Operation::Tail,
-    Operation::Inspect,
-    Operation::Delete,
-];
 
 pub(super) type Network = RangeInclusive<IpAddr>;
 
@@ -28,18 +19,21 @@ pub fn hidden_routes(policy: &Trial, config: &Config) -> Vec<String> {
     if routes.len() < 2 {
         return Vec::new();
     }
-    let probe = match RouteProbe::new(policy, &routes) {
-        Ok(probe) => probe,
-        Err(error) => return vec![format!("cannot check a copy of the rules for hidden routes: {error}")],
-    };
-    let networks = Vec::from_iter(routes.iter().map(networks_of));
-    let mut warnings = Vec::new();
-    for (index, route) in routes.iter().enumerate() {
-        if let Some(hiding) = hiding_routes(&probe, route, index, &networks) {
-            warnings.push(warning(route, &Vec::from_iter(hiding.iter().map(|earlier| &routes[*earlier]))));
-        }
+
+    match RouteProbe::new(policy, &routes) {
+        Ok(probe) => find(&probe, &routes).iter().map(|(route, hiding)| describe(route, hiding)).collect(),
+        Err(error) => vec![format!("cannot check a copy of the rules for hidden routes: {error}")],
     }
-    warnings
+}
+
+/// Each route that never applies, with those that hide it.
+pub(super) fn find<'a>(probe: &RouteProbe, routes: &'a [Rule]) -> Vec<(&'a Rule, Vec<&'a Rule>)> {
+    let networks = Vec::from_iter(routes.iter().map(networks_of));
+    let hidden = routes.iter().enumerate().filter_map(|(index, route)| {
+        let hiding = hiding_routes(probe, route, index, &networks)?;
+        Some((route, hiding.into_iter().map(|earlier| &routes[earlier]).collect()))
+    });
+    hidden.collect()
 }
 
 /// The earlier routes that take the requests of the one at `index`. `None` if any request reaches it.
@@ -49,12 +43,11 @@ fn hiding_routes(
     index: usize,
     networks: &[Vec<Network>],
 ) -> Option<BTreeSet<usize>> {
-    let listed = route.values("operations");
     let mut hiding = BTreeSet::new();
-    for operation in OPERATIONS.iter().filter(|it| listed.is_empty() || listed.contains(&it.as_str())) {
+    for operation in route.operations() {
         let find_earlier = |client| {
             let request = RequestData { path: route.path().to_owned(), client, ..RequestData::default() };
-            probe.find(*operation, &request).filter(|found| *found < index)
+            probe.find(operation, &request).filter(|found| *found < index)
         };
         if networks[index].is_empty() {
             hiding.insert(find_earlier(None)?);
@@ -73,7 +66,7 @@ fn hiding_routes(
     Some(hiding)
 }
 
-fn warning(route: &Rule, hiding: &[&Rule]) -> String {
+pub(super) fn describe(route: &Rule, hiding: &[&Rule]) -> String {
     let cause = match hiding {
         [only] => format!("the route for {:?} on line {} hides it", only.path(), only.line),
         _ => {
@@ -89,7 +82,7 @@ fn warning(route: &Rule, hiding: &[&Rule]) -> String {
     )
 }
 
-fn networks_of(route: &Rule) -> Vec<Network> {
+pub(super) fn networks_of(route: &Rule) -> Vec<Network> {
     route.values("clients").into_iter().filter_map(parse_network).collect()
 }
 
@@ -104,7 +97,7 @@ pub(super) fn parse_network(text: &str) -> Option<Network> {
     Some(first..=last)
 }
 
-fn successor(address: IpAddr) -> Option<IpAddr> {
+pub(super) fn successor(address: IpAddr) -> Option<IpAddr> {
     Some(match address {
         IpAddr::V4(address) => Ipv4Addr::from_bits(address.to_bits().checked_add(1)?).into(),
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits().checked_add(1)?).into(),

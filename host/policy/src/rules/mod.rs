@@ -5,13 +5,16 @@
 
 mod coverage;
 mod hidden;
+mod mistakes;
 mod scope;
 #[cfg(test)]
 mod tests;
 
 pub use coverage::{RouteCoverage, UnreachedRule, unreached_rules};
 pub use hidden::hidden_routes;
-pub use scope::{RouteScope, route_scopes};
+pub use mistakes::{Mistakes, check};
+pub(crate) use scope::depends_on_address;
+pub use scope::{RouteScope, network_edges, path_matches, route_scopes};
 
 use crate::check::CheckError;
 use crate::routing::{Action, Operation, Ownership, RequestData};
@@ -68,6 +71,15 @@ impl Rule {
             Some(Value::Array(items)) => items.iter().filter_map(Value::as_str).collect(),
             single => Vec::from_iter(single.and_then(Value::as_str)),
         }
+    }
+
+    fn rejects(&self) -> bool {
+        self.values("action") == ["reject"]
+    }
+
+    fn operations(&self) -> Vec<Operation> {
+        let listed = self.values("operations");
+        Operation::ALL.into_iter().filter(|it| listed.is_empty() || listed.contains(&it.as_str())).collect()
     }
 
     fn path(&self) -> &str {

@@ -1,12 +1,13 @@
 //! Makes up the requests that a route is about, for rehearsals and for the list of unmatched routes.
 
-use super::hidden::{Network, OPERATIONS, parse_network};
+use super::hidden::{Network, parse_network, successor};
 use super::{Rule, Rules};
 use crate::routing::{ClassKey, Operation, SampledRequest};
 use crate::trial::Trial;
 use headwater_metadata::canonical_prefix;
 use headwater_metadata::decision::Config;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 const MADE_UP_SEGMENT: &str = "example";
 
@@ -29,15 +30,12 @@ pub fn route_scopes(policy: &Trial, config: &Config) -> Vec<RouteScope> {
 
 impl RouteScope {
     pub(super) fn of(route: &Rule) -> Vec<RouteScope> {
-        let listed = route.values("operations");
-        let operations =
-            OPERATIONS.into_iter().filter(|it| listed.is_empty() || listed.contains(&it.as_str()));
         let scope = |clients: Option<&str>| RouteScope {
             path: canonical_prefix(route.path()),
             clients: clients.map(str::to_owned),
-            rejects: route.values("action") == ["reject"],
+            rejects: route.rejects(),
             addresses: clients.and_then(parse_network),
-            operations: operations.clone().collect(),
+            operations: route.operations(),
         };
 
         let networks = route.values("clients");
@@ -60,7 +58,7 @@ impl RouteScope {
         }
 
         let mut clients = match &other.addresses {
-            Some(addresses) => vec![Some(*addresses.start()), next_address(*addresses.end())],
+            Some(addresses) => vec![Some(*addresses.start()), successor(*addresses.end())],
             None => Vec::new(),
         };
         clients.retain(|client| client.is_some() && self.has_client(*client));
@@ -95,7 +93,7 @@ impl RouteScope {
     pub fn contains(&self, request: &SampledRequest) -> bool {
         self.operations.contains(&request.operation)
             && self.has_client(request.client())
-            && self.name_like(request.path()) == request.path()
+            && path_matches(&self.path, request.path())
     }
 
     /// A request that meets the conditions and fits the pattern and the network of `class`, if there can be one. It
@@ -148,9 +146,32 @@ fn may_overlap(first: &str, second: &str) -> bool {
     pairs.all(|(a, b)| a.starts_with(b) || b.starts_with(a) || a.starts_with('*') || b.starts_with('*'))
 }
 
-fn next_address(address: IpAddr) -> Option<IpAddr> {
-    match address {
-        IpAddr::V4(address) => Some(Ipv4Addr::from_bits(address.to_bits().checked_add(1)?).into()),
-        IpAddr::V6(address) => Some(Ipv6Addr::from_bits(address.to_bits().checked_add(1)?).into()),
-    }
+/// Whether a name has this prefix, in which `*` stands for a segment.
+pub fn path_matches(path: &str, name: &str) -> bool {
+    let mut segments = name.split_inclusive('/');
+    path.split_inclusive('/').all(|wanted| {
+        segments.next().is_some_and(|found| match wanted {
+            "*/" => found.len() > 1 && found.ends_with('/'),
+            _ => found.starts_with(wanted),
+        })
+    })
+}
+
+/// Whether the routes reject an operation for some address, given that they have admitted it for one.
+pub(crate) fn depends_on_address(routes: &[RouteScope], operation: Operation, name: &str) -> bool {
+    let mut matching =
+        routes.iter().filter(|it| it.operations.contains(&operation) && path_matches(&it.path, name));
+    let mut has_exception = false;
+    let decisive = matching.find(|route| {
+        has_exception |= route.addresses.is_some();
+        route.rejects || route.addresses.is_none()
+    });
+    has_exception && decisive.is_some_and(|route| route.rejects)
+}
+
+/// The first address of each network that a configuration in any format names, and the first one after it.
+pub fn network_edges(config: &str) -> BTreeSet<IpAddr> {
+    let words = config.split(|c: char| !c.is_ascii_hexdigit() && !":./".contains(c));
+    let networks = words.filter_map(parse_network);
+    networks.flat_map(|network| [Some(*network.start()), successor(*network.end())]).flatten().collect()
 }

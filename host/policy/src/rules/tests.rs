@@ -58,3 +58,60 @@ fn only_the_rule_that_decides_a_case_is_reached() {
     let found = Vec::from_iter(unreached.iter().map(|rule| (rule.section, rule.line, rule.path.as_str())));
     assert_eq!(found, [("place", 1, "/t/"), ("route", 3, "/t/")]);
 }
+
+#[test]
+fn a_rule_that_does_not_hold_is_a_mistake() {
+    let policy = rules();
+    let reject = "action='reject'";
+    for (section, rules, expected) in [
+        (
+            "route",
+            "prefix='/t/'|prefix='/t/private/',REJECT",
+            Some("line 2: the route for \"/t/private/\" never"),
+        ),
+        ("route", "prefix='/t/',REJECT|prefix='/t/private/',REJECT", None),
+        ("route", "prefix='/t/',REJECT|prefix='/t/public/'", None),
+        ("route", "prefix='/t/{tenant}/',REJECT", Some("line 1: \"{tenant}\" in `prefix` is literal")),
+        ("route", "prefix='/t/ ',REJECT", Some("line 1: \"/t/ \" has a stray space")),
+        ("route", "pattern='/t/*/a\u{a0}/',REJECT", Some("stray space")),
+        ("route", "prefix='/my files/%20',REJECT", None),
+        (
+            "route",
+            "prefix='/t/',operations=['read','inspect'],REJECT",
+            Some("line 1: the route for \"/t/\" rejects `read`"),
+        ),
+        ("route", "clients='10.0.0.0/8',operations='read',REJECT", Some("add \"tail\"")),
+        ("route", "prefix='/t/',operations='read',REJECT|operations='tail',REJECT", None),
+        ("route", "prefix='/t/',operations='tail',REJECT", None),
+        ("place", "prefix='/ü/',require.a='b'|prefix='/ü/%62/'", Some("line 2: rule \"/ü/b/\" drops")),
+        ("place", "prefix='/t/',require.a='b'|prefix='/t/b/',require={}", None),
+        ("place", "prefix='/t/\t',require.a='b'", Some("stray space")),
+    ] {
+        let config = Config::new(&format!(
+            "{section} = [{{{}}}]",
+            rules.replace("REJECT", reject).replace('|', "},\n{")
+        ));
+        let found = check(&policy.trial(&config).unwrap(), &config).err().map(|error| error.to_string());
+        assert_eq!(found.is_some(), expected.is_some(), "{rules}: {found:?}");
+        assert!(
+            found.as_ref().zip(expected).is_none_or(|(found, text)| found.contains(text)),
+            "{rules}: {found:?}"
+        );
+    }
+}
+
+#[test]
+fn only_a_read_that_some_address_is_refused_depends_on_the_address() {
+    let config = Config::new(
+        "route = [{prefix='/private/public/'}, {prefix='/blocked/', clients='192.0.2.0/24', action='reject'},\n\
+         {clients='10.0.0.0/8', action='forward'}, {pattern='/t/*/secret/', action='reject'},\n\
+         {prefix='/private/', action='reject'}, {prefix='/audit/', operations='delete', action='reject'}]",
+    );
+    let routes = route_scopes(&rules().trial(&config).unwrap(), &config);
+    for name in ["/private/a", "/blocked/a", "/t/a/secret/b"] {
+        assert!(depends_on_address(&routes, Operation::Read, name), "{name}");
+    }
+    for name in ["/private/public/a", "/private", "/audit/a", "/t/a/b", "/t//secret/b"] {
+        assert!(!depends_on_address(&routes, Operation::Read, name), "{name}");
+    }
+}

@@ -103,8 +103,9 @@ pub(super) enum ActionSpec {
 impl Suite {
     /// Parses and validates TOML or JSON.
     pub fn parse(text: &str) -> Result<Suite, ScenarioError> {
-        let suite: Suite = syntax::parse(text).map_err(ScenarioError::Form)?;
+        let mut suite: Suite = syntax::parse(text).map_err(ScenarioError::Form)?;
         suite.validate()?;
+        suite.route.iter_mut().for_each(|case| case.request.normalize());
         Ok(suite)
     }
 

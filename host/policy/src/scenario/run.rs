@@ -7,7 +7,7 @@ use crate::counters::Cause;
 use crate::routing::{Action, Decision, Operation, RequestData};
 use crate::trial::{Decided, Groups, Node, ResourceError, Situation, Trial};
 use headwater_metadata::decision::{Rates, Trigger};
-use headwater_metadata::{NodeId, StreamId, Subject};
+use headwater_metadata::{NodeId, StreamId, Subject, canonical_name};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -107,8 +107,8 @@ pub(super) fn place_streams(
         let tenant = case.tenants.map(|tenants| (number - 1) % tenants + 1);
         if case.id.is_none() {
             let name = case.stream.replace("{n}", &number.to_string());
-            subject.name =
-                tenant.iter().fold(name, |name, it| name.replace("{tenant}", &it.to_string())).into();
+            let name = tenant.iter().fold(name, |name, it| name.replace("{tenant}", &it.to_string()));
+            subject.name = canonical_name(&name).into();
         }
 
         let mut situation = Situation {

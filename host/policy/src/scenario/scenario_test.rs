@@ -254,8 +254,9 @@ fn exported_calls_parse_to_the_same_input() {
         assert_eq!([case.id, case.proposer, case.previous], [7, 2, 3].map(Some));
         assert_eq!(case.trigger(), Some(Trigger::Drain));
 
-        let request =
+        let mut request =
             RequestData { path: text.into(), host: text.into(), client: "::1".parse().ok(), headers: labels };
+        request.normalize();
         let ownership = OwnershipSpec::Transferring(1, 2);
         let exported = export_route(text, NodeId(3), Operation::Tail, ownership.into(), request.clone());
         let case = Suite::parse(&exported).unwrap().route.remove(0);

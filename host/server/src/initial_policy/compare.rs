@@ -22,7 +22,7 @@ pub(super) fn warning(env: &Env, flags: &PolicyFlags, view: &View) -> Option<Str
         "another policy"
     } else if files.config != active.config {
         "this policy with another configuration"
-    } else if flags.on_failure() != active.on_failure {
+    } else if flags.on_failure().is_some_and(|mode| mode != active.on_failure) {
         "this policy with another failure mode"
     } else {
         return None;
@@ -34,7 +34,7 @@ pub(super) fn warning(env: &Env, flags: &PolicyFlags, view: &View) -> Option<Str
     ))
 }
 
-/// Names every setting, because `deploy` would keep the active value of one that is left out.
+/// Names even an empty configuration, because `deploy` would keep the active one.
 fn deploy_command(flags: &PolicyFlags, files: &PolicyFiles, view: &View) -> String {
     let mut command = format!("headwater policy deploy {}", path_argument(flags.file()));
     if let Some(config) = &flags.initial_policy_config {
@@ -43,8 +43,9 @@ fn deploy_command(flags: &PolicyFlags, files: &PolicyFiles, view: &View) -> Stri
         command += " --config /dev/null";
     }
     command += match flags.on_failure() {
-        OnFailure::Fallback => " --on-failure fallback",
-        OnFailure::Refuse => " --on-failure refuse",
+        Some(OnFailure::Fallback) => " --on-failure fallback",
+        Some(OnFailure::Refuse) => " --on-failure refuse",
+        None => "",
     };
     if let Some(name) = &flags.initial_policy_name {
         command += &format!(" --name {}", shell_word(name));

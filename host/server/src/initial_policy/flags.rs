@@ -26,7 +26,8 @@ pub struct PolicyFlags {
     /// Configuration file of the initial policy.
     #[arg(long, env = "HEADWATER_INITIAL_POLICY_CONFIG", value_name = "FILE", requires = "initial_policy")]
     pub(super) initial_policy_config: Option<PathBuf>,
-    /// Whether the native rule decides or the stream is refused when the initial policy fails [default: fallback].
+    /// Whether the native rule decides or the stream is refused when the initial policy fails. The default is
+    /// `refuse`, or `fallback` for a policy on interface 0.2.0.
     #[arg(
         long,
         env = "HEADWATER_INITIAL_POLICY_ON_FAILURE",
@@ -69,11 +70,11 @@ impl PolicyFlags {
         self.initial_policy.as_deref().unwrap_or(Path::new("builtin"))
     }
 
-    pub(super) fn on_failure(&self) -> OnFailure {
-        match self.initial_policy_on_failure.unwrap_or_default() {
+    pub(super) fn on_failure(&self) -> Option<OnFailure> {
+        self.initial_policy_on_failure.map(|mode| match mode {
             FailureMode::Fallback => OnFailure::Fallback,
             FailureMode::Refuse => OnFailure::Refuse,
-        }
+        })
     }
 
     /// Blocks.
@@ -110,17 +111,22 @@ impl PolicyFlags {
             name != "least-ratio" || digest == headwater_policy::builtin().0,
             "`{name}` is the built-in policy; set --initial-policy-name"
         );
-        // The check compiles the component again, so it is skipped for a file without routes.
-        if description.name == "rules" && config.text().contains("route") {
-            for warning in rules::hidden_routes(&Trial::load_configured(&component, &config)?, &config) {
+
+        if description.name == "rules" && !config.is_empty() {
+            let trial = Trial::load_configured(&component, &config)?;
+            rules::check(&trial, &config).with_context(|| file.display().to_string())?;
+            for warning in rules::hidden_routes(&trial, &config) {
                 tracing::warn!(%warning, "the initial policy has a hidden route");
             }
         }
+
+        let default = if checked.configurable { OnFailure::Refuse } else { OnFailure::Fallback };
+        let on_failure = self.on_failure().unwrap_or(default);
         let version = description.version.as_str().into();
         Ok(Validated {
             put: Command::PutPolicy { name: name.into(), version, needs: description.needs, component },
             digest,
-            settings: Settings { config, on_failure: self.on_failure(), can_refuse: checked.configurable },
+            settings: Settings { config, on_failure, can_refuse: checked.configurable },
         })
     }
 }

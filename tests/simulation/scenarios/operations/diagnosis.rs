@@ -57,9 +57,8 @@ pub async fn activate_probe(cluster: &Cluster, config: &str) -> Result<()> {
     let put = Command::PutPolicy { name, version, needs: Needs::default(), component };
     cluster.parts(1).metadata.propose(put).await?;
     let api = cluster.api(1);
-    api.post("/admin/policies/activate", &json!({ "digest": "probe", "config": config }))
-        .await?
-        .expect(200)?;
+    let activation = json!({ "digest": "probe", "config": config, "on_failure": "fallback" });
+    api.post("/admin/policies/activate", &activation).await?.expect(200)?;
     Ok(())
 }
 

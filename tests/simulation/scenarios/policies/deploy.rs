@@ -20,7 +20,7 @@ nodes = [{ id = 1 }]
 place = [{ name = 'needs a GPU', stream = '/gpu/a', expect = 'refused' }]
 ";
 const HIDDEN_ROUTE: &str =
-    "[[route]]\nprefix = '/t/'\naction = 'forward'\n[[route]]\nprefix = '/t/private/'\naction = 'reject'\n";
+    "[[route]]\nprefix = '/t/'\naction = 'forward'\n[[route]]\nprefix = '/t/private/'\naction = 'redirect'\n";
 
 /// Runs a command, and checks its exit code and that stderr contains `expected`.
 async fn headwater(cluster: &Cluster, line: &str, code: u8, expected: &str) -> Result<Output> {
@@ -91,8 +91,8 @@ fn rules_are_tested_rehearsed_and_activated() {
         failed_steps_change_nothing(cluster).await?;
         changed_rules_are_one_step_to_roll_back(cluster).await?;
 
-        let dropped = "does not inherit --config and --on-failure from rules";
-        deploy_nothing(cluster, "builtin:highest-id --dry-run", 0, dropped).await?;
+        let dropped = "does not inherit --config from rules";
+        deploy_nothing(cluster, "builtin:highest-id --allow-looser --dry-run", 0, dropped).await?;
         let forced = deploy_json(cluster, "typo.toml --force", 0).await?;
         ensure!(forced["rehearsal"]["passed"] == false && forced["active"]["name"] == "rules", "{forced}");
         Ok(())
@@ -104,7 +104,8 @@ async fn failed_steps_change_nothing(cluster: &Cluster) -> Result<()> {
     deploy_nothing(cluster, "lax.toml --force", 1, "needs a GPU").await?;
     let report = deploy_json(cluster, "lax.toml", 1).await?;
     ensure!(report["scenarios"]["passed"] == false && report["rehearsal"].is_null(), "{report}");
-    deploy_nothing(cluster, "lax.toml --no-scenarios --dry-run", 0, "was not activated").await?;
+    deploy_nothing(cluster, "lax.toml --no-scenarios --allow-looser --dry-run", 0, "was not activated")
+        .await?;
 
     cluster.write_operator_file("typo.toml", GPU.replace("'gpu'", "'gpuu'"))?;
     deploy_nothing(cluster, "typo.toml", 1, "no available node has the label kind=gpuu").await?;
@@ -220,7 +221,7 @@ fn the_plan_has_the_changed_lines_the_moves_and_the_forbidden_nodes() {
         );
 
         cluster.write_operator_file("rules.toml", "[[place]]\nprefix = '/de/'")?;
-        let plan = deploy_nothing(cluster, "rules.toml --dry-run", 0, "").await?.stdout;
+        let plan = deploy_nothing(cluster, "rules.toml --allow-looser --dry-run", 0, "").await?.stdout;
         ensure!(plan.contains("prefix = '/de/'\n    - require.land = 'de'"), "{plan}");
         ensure!(plan.contains("no assigned stream would be on a forbidden node"), "{plan}");
         Ok(())

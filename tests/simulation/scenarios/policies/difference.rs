@@ -11,12 +11,12 @@ use serde_json::{Value, json};
 use std::net::Ipv4Addr;
 
 const BACKEND: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 1);
-const AUDIT: &str =
+pub(super) const AUDIT: &str =
     "[[route]]\nprefix = '/audit/'\noperations = ['delete']\naction = 'reject'\nreason = 'kept'\n";
 /// More than a node has classes.
 const FLOOD: u64 = 4_000;
 
-async fn with_rules(seed: u64, nodes: u64, config: &str) -> Cluster {
+pub(super) async fn with_rules(seed: u64, nodes: u64, config: &str) -> Cluster {
     let mut cluster = Cluster::new(seed);
     cluster.bootstrap(nodes).await;
     cluster.admin(1, Method::POST, "/admin/shipped-policies/rules", "{}").await;
@@ -24,11 +24,11 @@ async fn with_rules(seed: u64, nodes: u64, config: &str) -> Cluster {
     cluster
 }
 
-async fn rehearse(cluster: &Cluster, config: &str) -> Value {
+pub(super) async fn rehearse(cluster: &Cluster, config: &str) -> Value {
     post(cluster, "rules/rehearse", json!({ "config": config }), 200).await
 }
 
-fn breaks_nothing(rehearsal: &Value) -> bool {
+pub(super) fn breaks_nothing(rehearsal: &Value) -> bool {
     rehearsal["summary"].as_str().unwrap().contains("breaks nothing")
 }
 
@@ -126,23 +126,23 @@ fn a_route_within_a_merged_class_gives_a_warning() {
                     "the policy rejects appends to {requests}, which a merged class may include: 403 closed"
                 )
             });
-            assert_eq!(texts(&rehearsal["warnings"]), Vec::from_iter(warning), "{condition}");
-            assert_eq!(rehearsal["passed"], true, "{condition}");
-            assert_eq!(breaks_nothing(&rehearsal), expected.is_none(), "{rehearsal}");
+            let mut warnings = texts(&rehearsal["warnings"]);
+            warnings.retain(|line| line.contains("merged class"));
+            assert_eq!(warnings, Vec::from_iter(warning), "{condition}");
+            assert!(rehearsal["passed"] == true && !breaks_nothing(&rehearsal), "{rehearsal}");
         }
     });
 }
 
 #[test]
-fn newly_admitted_requests_give_a_warning() {
+fn newly_admitted_requests_fail() {
     run(async {
         let cluster = with_rules(192, 1, AUDIT).await;
         place(&cluster, "/a").await;
         let admits = async |policy: &str, requests: &str| {
-            let warning =
-                format!("warning: the policy admits {requests}, which are rejected now: 403 kept\n");
+            let lift = format!("  admits {requests}, which are rejected now: 403 kept\n");
             let line = format!("policy activate {policy} --check --dry-run");
-            let output = expect_on(&cluster, 1, &line, 0, &["rehearsal passed", &warning]).await.unwrap();
+            let output = expect_on(&cluster, 1, &line, 1, &["rehearsal failed", &lift]).await.unwrap();
             assert!(!output.stdout.contains("breaks nothing"), "{output:?}");
             output.stdout
         };
@@ -177,7 +177,7 @@ fn newly_admitted_requests_give_a_warning() {
 }
 
 #[test]
-fn a_route_that_is_lost_in_part_gives_a_warning() {
+fn a_route_that_is_lost_in_part_fails() {
     run(async {
         let office = "[[route]]\nprefix = '/ledger/'\nclients = ['10.0.0.0/24']\naction = 'redirect'\n";
         let ledger = rejecting("prefix = '/ledger/'\nclients = ['10.0.0.0/8']");
@@ -207,8 +207,9 @@ fn a_route_that_is_lost_in_part_gives_a_warning() {
         ] {
             let rehearsal = rehearse(&cluster, &config).await;
             assert_eq!(breaks_nothing(&rehearsal), expected.is_none(), "{rehearsal}");
-            let warning = expected.map(|requests| format!("the policy admits {requests}"));
-            assert_eq!(texts(&rehearsal["warnings"]), Vec::from_iter(warning), "{config}");
+            assert_eq!(rehearsal["passed"], expected.is_none(), "{rehearsal}");
+            let lift = expected.map(|requests| format!("admits {requests}"));
+            assert_eq!(texts(&rehearsal["lifted"]), Vec::from_iter(lift), "{config}");
         }
     });
 }
@@ -221,7 +222,7 @@ fn rejecting_a_client_again_after_a_rollback_gives_a_warning() {
 
         let rehearsal = rehearse(&cluster, &rejecting("prefix = '/a'")).await;
         let warning = "the policy rejects appends to `/a` from 10.0.0.1 again: 403 closed";
-        assert_eq!(texts(&rehearsal["warnings"]), [warning]);
+        assert_eq!(texts(&rehearsal["warnings"])[0], warning);
         assert!(rehearsal["passed"] == true && !breaks_nothing(&rehearsal), "{rehearsal}");
     });
 }
@@ -307,9 +308,8 @@ fn the_tenants_of_a_merged_class_are_told_apart() {
         }
 
         let rehearsal = rehearse(&cluster, &format!("{unused}{first}")).await;
-        let admitted =
-            "the policy admits appends to `/t/bbb/rooms/*` from 10.0.0.1, which are rejected now: 403 closed";
-        let lost = "the policy admits all requests for `/t/bbb/`, which are rejected now: 403 closed";
-        assert_eq!(texts(&rehearsal["warnings"]), [admitted, lost]);
+        let admitted = "admits appends to `/t/bbb/rooms/*` from 10.0.0.1, which are rejected now: 403 closed";
+        let lost = "admits all requests for `/t/bbb/`, which are rejected now: 403 closed";
+        assert_eq!(texts(&rehearsal["lifted"]), [admitted, lost]);
     });
 }

@@ -35,7 +35,7 @@ fn mistakes_are_caught_or_rolled_back() {
         }
         rehearsals_change_nothing(cluster).await?;
         a_forced_mistake_is_rolled_back(cluster).await?;
-        a_script_goes_on_and_doctor_objects(cluster).await
+        a_script_stops_and_doctor_objects_to_force(cluster).await
     });
 }
 
@@ -51,7 +51,7 @@ async fn rehearsals_change_nothing(cluster: &Cluster) -> Result<()> {
         &["refuse 2 of 3 streams", "/gpu/a: rule", cause, "and least-ratio 0."],
     )
     .await?;
-    activate(cluster, "rules --dry-run --json", &typo, 0, &["\"passed\": false"]).await?;
+    activate(cluster, "rules --dry-run --json", &typo, 1, &["\"passed\": false"]).await?;
     activate(cluster, "probe --check --rollback-after 1", "refuse /", 1, &["refuses every stream"]).await?;
     activate(cluster, "probe --check", "panic /gpu/large", 1, &["fail on 1 of 3 streams", ".rs:"]).await?;
     let rejected = format!("append /gpu/a from {}", client_address(cluster).await?);
@@ -59,10 +59,6 @@ async fn rehearsals_change_nothing(cluster: &Cluster) -> Result<()> {
     let remedies = ["rejects appends to `/gpu/`", "reads the header x-new", "policy shadow", "--force"];
     activate(cluster, "probe --check", "require-header x-new", 1, &remedies).await?;
     activate(cluster, "probe --check --dry-run", "header x-new", 0, &["incomplete: ", "x-new"]).await?;
-    let placeholder = "[[place]]\nprefix = '/tenants/{tenant}/rooms/'\ntogether = true";
-    activate(cluster, "rules --check --dry-run", placeholder, 0, &["not a placeholder"]).await?;
-    let longer = format!("{GPU}[[place]]\nprefix = '/gpu/large/'\nnodes-per-tenant = 1");
-    activate(cluster, "rules --check --dry-run", &longer, 0, &["drops kind=gpu"]).await?;
     let misspelled = format!("{GPU}exclude.knid = 'gpu'\n[[route]]\naddress = 'internl'");
     let warnings = ["excludes the label knid", "the address \"internl\", which no node has"];
     activate(cluster, "rules --check --dry-run", &misspelled, 0, &warnings).await?;
@@ -91,8 +87,9 @@ async fn a_forced_mistake_is_rolled_back(cluster: &Cluster) -> Result<()> {
     expect(cluster, "policy rollback rules", 1, &["already back"]).await
 }
 
-async fn a_script_goes_on_and_doctor_objects(cluster: &Cluster) -> Result<()> {
-    activate(cluster, "probe", "refuse /", 0, &["rehearsal failed", "activating anyway"]).await?;
+async fn a_script_stops_and_doctor_objects_to_force(cluster: &Cluster) -> Result<()> {
+    activate(cluster, "probe", "refuse /", 1, &["rehearsal failed", "nothing was changed"]).await?;
+    activate(cluster, "probe --force", "refuse /", 0, &["rehearsal failed"]).await?;
     refused(cluster, &url(1, "/c")).await?;
     let texts = ["error     streams_refused", "refused by probe", "headwater policy rollback"];
     eventually("the error", || expect(cluster, "doctor", 1, &texts)).await

@@ -71,8 +71,9 @@ fn a_preview_and_a_replay_agree_and_activation_warns() {
         let wrong = cluster.try_command(1, &[&simulate[..], &["rules.toml"]].concat()).await?;
         ensure!(wrong.stderr.contains("expected the output of `headwater top --json`"));
 
-        let activated =
-            cluster.try_command(1, &["policy", "activate", "rules", "--config", "rules.toml"]).await?;
+        let activated = cluster
+            .try_command(1, &["policy", "activate", "rules", "--config", "rules.toml", "--force"])
+            .await?;
         let printed = activated.stderr;
         ensure!(activated.code == 0 && printed.contains(&format!("warning: {warning}")), "{printed}");
         Ok(())

@@ -53,9 +53,9 @@ fn a_refusal_or_failure_rolls_back_within_a_second_in_both_failure_modes() {
 fn only_new_placement_problems_count_and_only_until_the_end() {
     run(async {
         let cluster = with_probe(172).await;
-        activate(&cluster, json!({ "config": "refuse /old\npanic /bug" })).await;
+        activate(&cluster, json!({ "config": "refuse /old\npanic /bug", "on_failure": "fallback" })).await;
         let config = "refuse /old\npanic /bug\nrefuse /new\necho /private\nroute-panic /trap";
-        let request = json!({ "config": config, "probation": "20s" });
+        let request = json!({ "config": config, "probation": "20s", "on_failure": "fallback" });
         activate(&cluster, request.clone()).await;
         cluster.world.set_offsets(&machine(3), Offsets { wall_ms: 3_600_000, ..Offsets::default() });
         assert_eq!(first_append(&cluster, 1, "/old").await, 503);

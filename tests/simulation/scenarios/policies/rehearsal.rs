@@ -29,12 +29,15 @@ fn only_streams_that_get_worse_fail_a_rehearsal() {
         }
         cluster.follow(1, Method::DELETE, "/gone/1", "").await;
         let config = "refuse /old/\npanic /bug/";
-        activate(&cluster, json!({ "config": config })).await;
-        let adding = async |line| rehearse(&cluster, json!({ "config": format!("{config}\n{line}") })).await;
+        activate(&cluster, json!({ "config": config, "on_failure": "fallback" })).await;
+        let adding = async |line| {
+            rehearse(&cluster, json!({ "config": format!("{config}\n{line}"), "on_failure": "fallback" }))
+                .await
+        };
         assert_eq!(adding("highest /").await, "");
         assert_eq!(adding("refuse /new/").await, "refused /new/1");
         assert_eq!(adding("invalid /new/").await, "placement-failed /new/1");
-        assert_eq!(adding("refuse /gone/").await, "refused /gone/1\nrefused /gone/example (if created)");
+        assert_eq!(adding("refuse /gone/").await, "refused /gone/1");
         assert_eq!(rehearse(&cluster, json!({ "on_failure": "refuse" })).await, "placement-failed /bug/1");
     });
 }

@@ -13,7 +13,10 @@ const REJECT_ALL: &str = "[[route]]\naction = 'reject'\nstatus = 403\n";
 async fn activate(cluster: &Cluster, name: &str, config: &str, on_failure: &str) -> Result<()> {
     cluster.write_operator_file("config", config)?;
     cluster
-        .command(1, &["policy", "activate", name, "--config", "config", "--on-failure", on_failure])
+        .command(
+            1,
+            &["policy", "activate", name, "--config", "config", "--on-failure", on_failure, "--force"],
+        )
         .await?;
     cluster.assert_converged().await;
     Ok(())

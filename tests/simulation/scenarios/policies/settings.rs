@@ -89,6 +89,7 @@ fn settings_are_replicated_kept_and_rolled_back() {
 fn invalid_settings_change_nothing() {
     run(async {
         let cluster = with_probe(72).await;
+        place(&cluster, "/a").await;
         let before = get(&cluster, "/admin/policies").await;
         for (body, status, expected) in [
             (json!({ "digest": "probe", "config": "typo", "rollback_after": 1 }), 422, "line 1"),
@@ -155,7 +156,7 @@ fn another_configuration_can_be_forecast_and_shadowed() {
 fn any_node_lists_the_failures_of_all_nodes() {
     run(async {
         let mut cluster = with_probe(74).await;
-        activate(&cluster, json!({ "config": "panic /a\nroute-panic /b" })).await;
+        activate(&cluster, json!({ "config": "panic /a\nroute-panic /b", "on_failure": "fallback" })).await;
         place(&cluster, "/a").await;
         cluster.request(3, Method::GET, "/b", "").await;
         let log = get(&cluster, "/admin/policy-failures").await;
@@ -242,7 +243,7 @@ fn a_fuel_budget_needs_cluster_version_16() {
             get(&cluster, &format!("/admin/explain?stream={stream}")).await["chosen"].to_string()
         };
         let generous = "4".parse::<FuelBudget>().unwrap().apply_to(PROBE).unwrap();
-        let activation = json!({ "digest": "probe", "config": "spin /spin" });
+        let activation = json!({ "digest": "probe", "config": "spin /spin", "on_failure": "fallback" });
 
         let problem = push(generous.clone()).await.expect(409).unwrap().json().unwrap();
         assert!(problem.to_string().contains("fuel budget requires cluster version 16"), "{problem}");

@@ -1,8 +1,8 @@
 //! A shadow policy evaluates live decisions. Its results are counted and compared, but have no effect.
 
 use super::hostile::fallbacks;
-use crate::harness::Cluster;
-use crate::harness::operator::{placed_stream, start};
+use crate::harness::operator::{expect_on, placed_stream, start};
+use crate::harness::{Cluster, sleep_ms};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_guest_build::hostile::{Deed, Entry, When, hostile};
@@ -90,5 +90,23 @@ fn a_shadow_is_compared_but_has_no_effect() {
         ensure!(audit.last().is_some_and(|last| last["change"] == "shadow-ended"), "{list}");
         cluster.assert_converged().await;
         Ok(())
+    });
+}
+
+#[test]
+fn the_command_waits_for_a_slow_compilation() {
+    scenario(async |cluster| {
+        start(cluster, 2).await?;
+        cluster.fail_point(2, "policy.compile", "error");
+        cluster.command(1, &["policy", "push", "builtin:highest-id", "--name", "slow"]).await?;
+
+        let compilation = async {
+            sleep_ms(45_000).await;
+            cluster.fail_point(2, "policy.compile", "off");
+        };
+        let texts = ["waiting for node 2 to compile the policy", "slow is the shadow policy"];
+        let (shadowed, ()) =
+            tokio::join!(expect_on(cluster, 1, "policy shadow slow", 0, &texts), compilation);
+        shadowed.map(drop)
     });
 }

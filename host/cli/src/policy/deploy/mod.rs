@@ -3,8 +3,10 @@
 mod diff;
 mod plan;
 
+pub use plan::Plan;
+
 use super::activate::{Activation, ActivationFlags, Responses, rehearse_and_activate};
-use super::files::{Source, load};
+use super::files::{Source, check_rules, load};
 use super::runner::Runner;
 use super::scenarios::{self, Scenario};
 use super::{build, manage};
@@ -16,7 +18,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use headwater_env::Env;
 use headwater_metadata::decision::Config;
-use headwater_node_api::policies::{FailureMode, Policy, PolicyList};
+use headwater_node_api::policies::{Policy, PolicyList, PushQuery};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
@@ -89,20 +91,19 @@ async fn deploy(
 ) -> Result<()> {
     let release = prepare(client, env, args, report).await?;
     let before = list(client).await?;
-    warn_of_dropped_settings(&before, &release, &args.activation);
+    warn_of_dropped_config(&before, &release);
     let is_new = stored(&before, &release.digest).is_none();
     if is_new {
-        push(client, &release).await?;
+        push(client, &release, args.activation.dry_run).await?;
     }
 
-    let plan = plan::make(client, &before, &release, args.activation.on_failure).await;
-    report.plan = Some(plan.json);
+    let plan = plan::make(client, &before, &release).await;
+    report.plan = Some(plan.json.clone());
 
     // By digest, because the name may select another job's upload by now.
     let policy = release.digest.clone();
     let config = release.config.as_ref().map(|config| config.text().to_owned());
-    let activation =
-        Activation { policy, config, flags: &args.activation, check: true, plan: Some(plan.text) };
+    let activation = Activation { policy, config, flags: &args.activation, plan: Some(&plan) };
     let result = rehearse_and_activate(client, env, activation, &mut report.responses, as_json).await;
     let Some(active) = &report.responses.active else {
         if is_new {
@@ -118,7 +119,7 @@ async fn deploy(
     }
     // A name selects its most recent upload, which should be the version that is now active.
     if is_superseded(&before, &release.digest)
-        && let Err(error) = push(client, &release).await
+        && let Err(error) = push(client, &release, false).await
     {
         note!("warning: the policy is active, but its name still selects another version: {error:#}");
     }
@@ -141,6 +142,7 @@ async fn prepare(client: &AdminClient, env: &Env, args: &DeployArgs, report: &mu
             .with_context(|| format!("cannot load policy {}", args.path.display()))?;
     }
     let policy = load(&source, &component, "")?;
+    check_rules(&source, &policy)?;
     let name = choose_name(args.name.as_deref(), stored(&cluster, &digest), &policy.description().name)?;
     report.name = Some(name.clone());
 
@@ -211,23 +213,22 @@ fn choose_name(requested: Option<&str>, stored: Option<&Policy>, declared: &str)
     }
 }
 
-/// Omitted settings are kept only under the same name, and an inferred name may not be the one that was meant.
-fn warn_of_dropped_settings(list: &PolicyList, release: &Release, flags: &ActivationFlags) {
+/// An omitted configuration is kept only under the same name, and an inferred name may not be the one that was meant.
+fn warn_of_dropped_config(list: &PolicyList, release: &Release) {
     let Some(active) = stored(list, &list.active) else { return };
-    let drops_config = release.config.is_none() && !list.settings.config.is_empty();
-    let drops_refusal = flags.on_failure.is_none() && list.settings.on_failure == FailureMode::Refuse;
-    if active.name != release.name && (drops_config || drops_refusal) {
+    if active.name != release.name && release.config.is_none() && !list.settings.config.is_empty() {
         note!(
-            "warning: {} does not inherit --config and --on-failure from {}, which has another name",
+            "warning: {} does not inherit --config from {}, which has another name",
             sanitize(&release.name),
             sanitize(&active.name)
         );
     }
 }
 
-async fn push(client: &AdminClient, release: &Release) -> Result<()> {
+async fn push(client: &AdminClient, release: &Release, temporary: bool) -> Result<()> {
     let Release { name, component, is_trusted, .. } = release;
-    let pushed = manage::upload(client, component.clone(), name, *is_trusted, false).await;
+    let query = PushQuery { trusted: *is_trusted, temporary };
+    let pushed = manage::upload(client, component.clone(), name, query, false).await;
     pushed.with_context(|| format!("cannot push the policy with --name {name}"))?;
     Ok(())
 }

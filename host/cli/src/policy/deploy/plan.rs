@@ -12,33 +12,43 @@ use serde_json::{Value, json};
 const MAX_EXAMPLES: usize = 5;
 
 pub struct Plan {
-    pub text: String,
-    pub json: Value,
+    /// The activation that it starts from.
+    pub active_version: u64,
+    active_mode: FailureMode,
+    policy: Option<String>,
+    details: Vec<String>,
+    pub(super) json: Value,
+}
+
+impl Plan {
+    /// `on_failure` is the mode that the cluster has chosen for the rehearsal.
+    pub fn text(&self, on_failure: Option<FailureMode>) -> String {
+        let mut lines = vec!["plan:".to_owned()];
+        lines.extend(self.policy.clone());
+        if let Some(mode) = on_failure.filter(|mode| *mode != self.active_mode) {
+            lines.push(format!("--on-failure: {} -> {}", cell(self.active_mode), cell(mode)));
+        }
+
+        lines.extend_from_slice(&self.details);
+        escape(&lines.join("\n  "))
+    }
 }
 
 /// A plan only informs, so a failed preview does not fail the deployment.
-pub(super) async fn make(
-    client: &AdminClient,
-    before: &PolicyList,
-    release: &Release,
-    on_failure: Option<FailureMode>,
-) -> Plan {
+pub(super) async fn make(client: &AdminClient, before: &PolicyList, release: &Release) -> Plan {
     let active = stored(before, &before.active);
     let inherited = active.is_some_and(|active| active.name == release.name).then_some(&before.settings);
     let config = match &release.config {
         Some(config) => config.text(),
         None => inherited.map_or("", |settings| settings.config.as_str()),
     };
-    let on_failure = on_failure.or(inherited.map(|settings| settings.on_failure)).unwrap_or_default();
 
-    let mut lines = vec!["plan:".to_owned()];
-    if before.active != release.digest {
+    let policy = (before.active != release.digest).then(|| {
         let old = active.map_or_else(|| "native".to_owned(), |active| label(&active.name, &active.digest));
-        lines.push(format!("policy: {old} -> {}", label(&release.name, &release.digest)));
-    }
-    if on_failure != before.settings.on_failure {
-        lines.push(format!("--on-failure: {} -> {}", cell(before.settings.on_failure), cell(on_failure)));
-    }
+        format!("policy: {old} -> {}", label(&release.name, &release.digest))
+    });
+
+    let mut lines = Vec::new();
     let changes = diff(&before.settings.config, config);
     lines.push(format!("configuration:{}", if changes.is_empty() { " unchanged" } else { "" }));
     lines.extend(changes.iter().map(|line| format!("  {line}").trim_end().to_owned()));
@@ -52,7 +62,13 @@ pub(super) async fn make(
         }
         Err(error) => lines.push(format!("the effect on existing streams is unknown: {error:#}")),
     }
-    Plan { text: escape(&lines.join("\n  ")), json }
+    Plan {
+        active_version: before.settings.version,
+        active_mode: before.settings.on_failure,
+        policy,
+        details: lines,
+        json,
+    }
 }
 
 fn label(name: &str, digest: &str) -> String {

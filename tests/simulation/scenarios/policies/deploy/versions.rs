@@ -6,6 +6,7 @@ use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::prebuilt;
 use headwater_metadata::sha256;
+use serde_json::Value;
 
 fn rules(version: u32) -> String {
     format!("# Version {version}")
@@ -121,6 +122,45 @@ fn pull_prints_the_command_that_deploys_what_it_saved() {
         ensure!(!notes.contains("/dev/null"), "{notes}");
         cluster.write_operator_file("edge.wasm", prebuilt("rendezvous")?)?;
         assert_eq!(pull(cluster, "edge").await?.0, "deploy edge.wasm --name edge --config /dev/null");
+        Ok(())
+    });
+}
+
+#[test]
+fn dry_runs_displace_no_stored_version_and_no_activation() {
+    scenario(async |cluster| {
+        start(cluster, 1).await?;
+        // An empty custom section gives a component another digest.
+        let component = prebuilt("highest-id")?;
+        let write_version = |number: u8| {
+            let section = [0, 3, 2, b'a' + number / 16, b'a' + number % 16];
+            cluster.write_operator_file("mine.wasm", [&component[..], &section].concat())
+        };
+
+        // With the default policy, these fill the cluster's room.
+        for number in 0..31 {
+            write_version(number)?;
+            policy(cluster, "push mine.wasm --name mine").await?;
+        }
+        policy(cluster, "activate mine").await?;
+        let digests = async || -> Result<Vec<Value>> {
+            let list = cluster.api(1).policies().await?;
+            Ok(list["policies"]
+                .as_array()
+                .context("no policies")?
+                .iter()
+                .map(|it| it["digest"].clone())
+                .collect())
+        };
+        let before = digests().await?;
+
+        write_version(100)?;
+        for _ in 0..130 {
+            policy(cluster, "deploy mine.wasm --name mine --dry-run").await?;
+        }
+        assert_eq!(digests().await?, before);
+        let log = cluster.command(1, &["policy", "log"]).await?;
+        ensure!(log.lines().any(|line| line.contains("mine") && line.contains("activated")), "{log}");
         Ok(())
     });
 }

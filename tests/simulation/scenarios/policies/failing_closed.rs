@@ -1,0 +1,55 @@
+//! The failure mode that an activation gets without `--on-failure`.
+
+use super::mistakes::push_probe;
+use crate::harness::operator::{expect_on, placed_stream, start};
+use crate::harness::{Cluster, url};
+use crate::scenarios::scenario;
+use anyhow::Result;
+
+async fn failure_mode(cluster: &Cluster) -> Result<serde_json::Value> {
+    Ok(cluster.api(1).policies().await?["settings"]["on_failure"].take())
+}
+
+#[test]
+fn a_rule_holds_through_the_panics_of_its_policy() {
+    scenario(async |cluster| {
+        start(cluster, 1).await?;
+        for stream in ["/open", "/secret"] {
+            placed_stream(cluster, 1, stream).await?;
+        }
+        push_probe(cluster).await?;
+        cluster.write_operator_file("config", "echo /secret\nroute-panic /panic")?;
+        expect_on(cluster, 1, "policy activate probe --config config --force", 0, &[]).await?;
+
+        let client = cluster.client();
+        for number in 0..300 {
+            client.get(url(1, &format!("/panic/{number}"))).send().await?.expect(503)?;
+        }
+        client.get(url(1, "/secret")).send().await?.expect(403)?;
+        client.get(url(1, "/open")).send().await?.expect(200)?;
+        Ok(())
+    });
+}
+
+#[test]
+fn only_the_default_policy_and_an_automatic_rollback_fall_back() {
+    scenario(async |cluster| {
+        start(cluster, 1).await?;
+        assert_eq!(failure_mode(cluster).await?, "fallback");
+
+        for (arguments, mode, plan) in [
+            ("builtin:rules", "refuse", "--on-failure: fallback -> refuse"),
+            ("builtin:rules --on-failure fallback", "fallback", "--on-failure: refuse -> fallback"),
+            ("builtin:rules", "refuse", "--on-failure: fallback -> refuse"),
+            ("builtin:rules --rollback-after 5", "fallback", "--on-failure: refuse -> fallback"),
+            // The limit is inherited.
+            ("builtin:rules", "fallback", "already active"),
+            ("builtin:rules --rollback-after 0", "refuse", "--on-failure: fallback -> refuse"),
+            ("builtin", "fallback", "--on-failure: refuse -> fallback"),
+        ] {
+            expect_on(cluster, 1, &format!("policy deploy {arguments}"), 0, &[plan]).await?;
+            assert_eq!(failure_mode(cluster).await?, mode, "{arguments}");
+        }
+        Ok(())
+    });
+}
