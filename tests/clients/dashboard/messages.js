@@ -117,6 +117,31 @@ await inBrowser(
     await rows.nth(3).click()
     await showsBody(deep)
 
+    step("a line that arrives in several appends is one row, however long")
+    await visit("/reply", "text/plain")
+    await sees(messages, "No messages yet.")
+    const pieces = [
+      ["a", "1 B"],
+      ["b", "2 B"],
+      ["c".repeat(5118), "5 KiB"],
+      ["d".repeat(1024), "6 KiB"],
+      ["e".repeat(1023) + "\n", "7 KiB"],
+    ]
+    const showsSizes = (sizes) =>
+      eventually(async () => assert.deepEqual(await rows.locator(".size").allTextContents(), sizes))
+    for (const [piece, size] of pieces) {
+      await append("/reply", piece)
+      await showsSizes([size])
+    }
+    await append("/reply", "next\n")
+    await showsSizes(["7 KiB", "5 B"])
+
+    step("the list goes on after a line that is longer than a page")
+    await visit("/endless", "text/plain", "x".repeat(2 << 20))
+    await rows.first().waitFor()
+    await append("/endless", "\nlast\n")
+    await sees(rows.last(), "last")
+
     step("bytes")
     await visit("/binary", "application/octet-stream", Uint8Array.of(0, 255, 65))
     await showsRows(page, ["00 ff 41"])

@@ -89,7 +89,9 @@ export async function loadLater(stream: string, range: Range, signal: AbortSigna
   let [kept, added] = [range.messages, await page(stream, { offset: range.next }, limit, signal)]
   const last = kept.at(-1)
   if (last && added.messages.length > 0 && mayContinue(last, range.contentType)) {
-    ;[kept, added] = [kept.slice(0, -1), await page(stream, { offset: last.offset }, limit, signal)]
+    const again = await page(stream, { offset: last.offset }, limit, signal)
+    // A line that fills a whole page has to continue in another row.
+    if (again.next > range.next) [kept, added] = [kept.slice(0, -1), again]
   }
   return added.skipped ? added : extend({ ...range, messages: kept }, added)
 }
@@ -102,8 +104,9 @@ function extend(range: Range, added: Range): Range {
   return { ...added, messages, start, hasEarlier: range.hasEarlier || start !== kept[0]?.offset }
 }
 
+/** The end of a line that is cut is unknown. */
 function mayContinue(message: Message, contentType: string): boolean {
-  return unit(contentType) !== "message" && !isCut(message) && message.bytes.at(-1) !== LINE_FEED
+  return unit(contentType) !== "message" && (isCut(message) || message.bytes.at(-1) !== LINE_FEED)
 }
 
 /** Adds the new messages, and leaves a gap before the newest if there are too many. */
