@@ -61,6 +61,26 @@ fn the_example_for_rules_separates_tenants() {
 }
 
 #[test]
+fn an_activation_fails_closed_by_default() {
+    run_script("failure-mode", 1);
+}
+
+#[test]
+fn lifting_a_rule_needs_consent_or_is_reported() {
+    run_script("lifting", 2);
+}
+
+#[test]
+fn a_change_does_not_undo_that_of_a_colleague() {
+    run_script("colleague", 1);
+}
+
+#[test]
+fn the_editor_keeps_its_place_and_its_draft() {
+    run_script("editor", 2);
+}
+
+#[test]
 fn routing_decisions_are_listed_as_text() {
     run_script("routes", 2);
 }
@@ -154,6 +174,15 @@ fn a_read_only_token_disables_actions() {
         // `Node::start` would wait on a route that needs the token.
         eventually("the node", || async { cluster.node(1).admin().ready().await }).await?;
         Script::start("roles", &cluster, &tokens)?.finish().await
+    });
+}
+
+#[test]
+fn the_generated_admin_token_signs_in() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(1).arg("--auth", "required").start().await?;
+        let token = fs::read_to_string(cluster.node(1).settings().data.join("admin-token"))?;
+        Script::start("generated-token", &cluster, &[token.trim()])?.finish().await
     });
 }
 

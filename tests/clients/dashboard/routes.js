@@ -56,6 +56,7 @@ await inBrowser(async (page) => {
 
   step("the preview shows what another policy would admit");
   await page.getByRole("link", { name: /^least-ratio/ }).click();
+  await sees(card(page, "Preview").getByRole("alert"), "Lifts a rule");
   await sees(card(page, "Preview"), "newly admitted");
   await sees(card(page, "Preview"), "which are rejected now");
 

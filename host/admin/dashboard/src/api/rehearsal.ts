@@ -5,6 +5,7 @@ import type { FailureMode, NodeId, Rehearsal } from "./types"
 interface RehearsalRequest {
   config?: string
   on_failure?: FailureMode
+  allow_looser?: boolean
   drain?: NodeId
 }
 
@@ -13,19 +14,19 @@ interface Result {
   error?: Error
 }
 
-/** Rehearses a policy on the whole sample, and again whenever an argument changes. */
-export function useRehearsal(digest: string, { config, on_failure, drain }: RehearsalRequest): Result {
-  const [result, setResult] = useState<Result>({})
+/** Rehearses a policy on the whole sample, and again whenever an argument changes. The last result stays until then. */
+export function useRehearsal(digest: string, body: RehearsalRequest): Result & { isCurrent: boolean } {
+  const [result, setResult] = useState<Result & { input?: string }>({})
+  const input = JSON.stringify([digest, body])
   useEffect(() => {
     const controller = new AbortController()
-    setResult({})
-    request<Rehearsal>("POST", `policies/${digest}/rehearse`, { config, on_failure, drain }, controller.signal).then(
-      (rehearsal) => setResult({ rehearsal }),
+    request<Rehearsal>("POST", `policies/${digest}/rehearse`, body, controller.signal).then(
+      (rehearsal) => setResult({ input, rehearsal }),
       (error: unknown) => {
-        if (!controller.signal.aborted) setResult({ error: toApiError(error) })
+        if (!controller.signal.aborted) setResult({ input, error: toApiError(error) })
       },
     )
     return () => controller.abort()
-  }, [digest, config, on_failure, drain])
-  return result
+  }, [input])
+  return { ...result, isCurrent: result.input === input }
 }

@@ -246,10 +246,22 @@ export interface PolicyList {
   active: string
   settings: { version: number; config: string; on_failure: FailureMode; probation_until_ms: number | null }
   previous: string | null
+  /** Absent, like `previous_on_failure` and `shadow_config`, from an older node. */
+  previous_config?: string | null
+  previous_on_failure?: FailureMode | null
   shadow: string | null
+  shadow_config?: string | null
   without_effect: string | null
   policies: Policy[]
   audit: AuditEntry[]
+}
+
+/** The response to an activation or a rollback. */
+export interface Activation {
+  name: string
+  settings: { version: number }
+  lifted: string[]
+  warnings: string[]
 }
 
 export interface ShippedPolicy {
@@ -315,7 +327,11 @@ export interface DecisionChanges {
 export interface Rehearsal {
   passed: boolean
   summary: string
-  regressions: { examples: { input: string; reason: string }[] }[]
+  /** Absent, like `on_failure` and `lifted`, from an older node. */
+  active_version?: number | null
+  on_failure?: FailureMode | null
+  lifted?: string[]
+  regressions: { kind: string; examples: { input: string; reason: string }[] }[]
   lockouts: string[]
   difference: { requests: DecisionChanges; placements: DecisionChanges } | null
   causes: string[]

@@ -9,15 +9,18 @@ interface Props {
   list: PolicyList
   entry: Entry
   config: string
+  /** The `settings.version` on which `config` is based. */
+  replaces: number
   isActive: boolean
   isValid: boolean
   preview: Preview | undefined
 }
 
-export function Actions({ list, entry, config, isActive, isValid, preview }: Props) {
-  if (isActive) return null
+export function Actions({ list, entry, config, replaces, isActive, isValid, preview }: Props) {
+  // Buttons that appear with the first keystroke would move the editor.
+  if (isActive && !entry.isConfigurable) return null
   const { digest, stored, isShipped, isAvailable } = entry
-  const disabled = !isAvailable || !isValid
+  const disabled = isActive || !isAvailable || !isValid
   return (
     <div class="row">
       {stored && !isShipped && digest !== list.active && (
@@ -31,7 +34,9 @@ export function Actions({ list, entry, config, isActive, isValid, preview }: Pro
       <Action
         primary
         disabled={disabled}
-        onClick={() => ask(<ActivateDialog list={list} entry={entry} config={config} preview={preview} />)}
+        onClick={() =>
+          ask(<ActivateDialog list={list} digest={digest} config={config} replaces={replaces} preview={preview} />)
+        }
       >
         Activate…
       </Action>

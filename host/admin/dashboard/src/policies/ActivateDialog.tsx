@@ -1,99 +1,138 @@
 import { useState } from "preact/hooks"
 import { change } from "../api/client"
 import { useRehearsal } from "../api/rehearsal"
-import type { FailureMode, PolicyList, Preview } from "../api/types"
+import type { Activation, FailureMode, PolicyList, Preview } from "../api/types"
 import { count, plural } from "../lib/format"
 import { Blocked } from "../placement/Rebalance"
 import { Confirm } from "../ui/dialog"
 import { Failure, Notice } from "../ui/status"
-import { inheritsSettings, nameOf, NATIVE, type Entry } from "./catalog"
+import { inheritsSettings, nameOf, NATIVE } from "./catalog"
+import { ConfigDiff } from "./ConfigDiff"
+import { FailureChange } from "./FailureChange"
+import { reportLifted } from "./Lifted"
 import { OutageWarnings, ProbationWarning } from "./Outages"
-import { Verdict } from "./Verdict"
+import { liftsRule, Verdict } from "./Verdict"
 
 interface Props {
   list: PolicyList
-  entry: Entry
+  digest: string
   config: string
-  preview: Preview | undefined
+  /** The `settings.version` on which the user has based the change. */
+  replaces: number
+  preview?: Preview
 }
 
-export function ActivateDialog({ list, entry, config, preview }: Props) {
-  const { name, digest } = entry
-  const [onFailure, setOnFailure] = useState<FailureMode>(
-    inheritsSettings(list, entry) ? list.settings.on_failure : "fallback",
-  )
+export function ActivateDialog({ list, digest, config, replaces, preview }: Props) {
+  const name = nameOf(list, digest)
+  // The native rule is the way out, so it waits for no rehearsal.
+  const isNative = digest === NATIVE
   const active = list.policies.find((policy) => policy.digest === list.active)
-  const limited = inheritsSettings(list, entry) ? active : entry.stored
-  const [limit, setLimit] = useState(String(limited?.rollback_after ?? ""))
-  const canFail = digest !== NATIVE
+  // Unless the user chooses, the node applies its default, which fails closed.
+  const [chosenMode, setChosenMode] = useState<FailureMode>()
+  const [limit, setLimit] = useState(String((inheritsSettings(list, name) ? active?.rollback_after : null) ?? ""))
   const [probation, setProbation] = useState("")
-  const { rehearsal, error } = useRehearsal(digest, { config, on_failure: onFailure })
-  const isForced = canFail && (rehearsal?.passed === false || error !== undefined)
+  const [allowLooser, setAllowLooser] = useState(false)
+
+  const settings = { config, on_failure: chosenMode, allow_looser: allowLooser }
+  const { rehearsal, error, isCurrent } = useRehearsal(digest, settings)
+  const mode = chosenMode ?? rehearsal?.on_failure
+  const isOutdated = (rehearsal?.active_version ?? list.settings.version) !== replaces
+  const needsConsent = !isNative && (allowLooser || (rehearsal !== undefined && liftsRule(rehearsal)))
+  const isBlocked = !isNative && (!isCurrent || (needsConsent && !allowLooser))
+  const isForced = !isNative && !isBlocked && !rehearsal?.passed
+
   const confirm = async () => {
-    const rollback_after = onFailure === "fallback" && limit ? Number(limit) : 0
-    await change("POST", "policies/activate", {
+    const activation = await change<Activation>("POST", "policies/activate", {
+      ...settings,
       digest,
-      config,
-      on_failure: onFailure,
-      rollback_after,
-      check: canFail && !isForced,
+      replaces,
+      rollback_after: chosenMode === "fallback" ? Number(limit) : undefined,
+      check: !isNative && !isForced,
       probation: probation || undefined,
     })
+    if (isNative) reportLifted(activation)
     return `The active policy is now ${name}.`
   }
   return (
     <Confirm
       title={`Activate ${name}?`}
       verb={isForced ? "Activate anyway" : "Activate"}
-      danger={isForced}
-      disabled={canFail && !rehearsal && !error}
+      danger={isForced || needsConsent}
+      disabled={isBlocked || isOutdated}
       onConfirm={confirm}
     >
-      {rehearsal ? <Verdict rehearsal={rehearsal} /> : !error && <Notice tone="info">Rehearsing…</Notice>}
-      {rehearsal && <OutageWarnings outages={rehearsal.outages} />}
+      {isOutdated && (
+        <Notice tone="error">
+          <strong>The active policy or its configuration has changed meanwhile.</strong> Cancel, and review that change
+          first.
+        </Notice>
+      )}
+      {rehearsal ? (
+        <div class={isCurrent ? "stack" : "stack outdated"}>
+          <Verdict rehearsal={rehearsal} />
+          <OutageWarnings outages={rehearsal.outages} />
+        </div>
+      ) : (
+        !error && <Notice tone="info">Rehearsing…</Notice>
+      )}
       <Failure error={error} />
+      {needsConsent && (
+        <label class="row strong">
+          <input type="checkbox" checked={allowLooser} onChange={() => setAllowLooser(!allowLooser)} />
+          Lift these rules
+        </label>
+      )}
       <p>
         It replaces <strong>{nameOf(list, list.active)}</strong> on all nodes and decides for new streams and requests
         at once. An open stream stays on its node, even a forbidden one, until a rebalance moves it or it is released.
       </p>
+      <ConfigDiff active={list.settings.config} next={config} />
       {preview && (
         <p>
           In the preview, a rebalance moves {count(preview.moves)} of {plural(preview.evaluated, "stream")}.
         </p>
       )}
       <Blocked streams={preview?.blocked ?? 0} />
-      {canFail && (
-        <label class="field">
-          Probation: roll back if it cannot place a stream that the present policy can
-          <select value={probation} onChange={(event) => setProbation(event.currentTarget.value)}>
-            <option value="">No probation</option>
-            <option value="5m">For 5 minutes</option>
-            <option value="1h">For 1 hour</option>
-          </select>
-        </label>
-      )}
-      {probation && rehearsal && <ProbationWarning outages={rehearsal.outages} />}
-      {canFail && (
-        <label class="field">
-          If the policy fails
-          <select value={onFailure} onChange={(event) => setOnFailure(event.currentTarget.value as FailureMode)}>
-            <option value="fallback">Let the native rule decide</option>
-            <option value="refuse">Refuse the stream with 503</option>
-          </select>
-        </label>
-      )}
-      {canFail && onFailure === "fallback" && (
-        <label class="field">
-          Roll back after this many failures in a minute
-          <input
-            type="number"
-            min={1}
-            max={2 ** 32 - 1}
-            placeholder="Never"
-            value={limit}
-            onInput={(event) => setLimit(event.currentTarget.value)}
-          />
-        </label>
+      {!isNative && (
+        <>
+          <label class="field">
+            Probation: roll back if it cannot place a stream that the present policy can
+            <select value={probation} onChange={(event) => setProbation(event.currentTarget.value)}>
+              <option value="">No probation</option>
+              <option value="5m">For 5 minutes</option>
+              <option value="1h">For 1 hour</option>
+            </select>
+          </label>
+          {probation && rehearsal && <ProbationWarning outages={rehearsal.outages} />}
+          <label class="field">
+            Failure mode
+            <select
+              value={chosenMode ?? ""}
+              onChange={(event) => setChosenMode((event.currentTarget.value || undefined) as FailureMode | undefined)}
+            >
+              <option value="">Default</option>
+              <option value="refuse">Refuse the request with 503</option>
+              <option value="fallback">Fall back to the native rule</option>
+            </select>
+          </label>
+          {mode && <FailureChange active={list.settings.on_failure} next={mode} />}
+          {mode === "fallback" && (
+            <label class="field">
+              Roll back after this many failures in a minute
+              <input
+                type="number"
+                min={1}
+                max={2 ** 32 - 1}
+                placeholder="Never"
+                value={limit}
+                onInput={(event) => {
+                  setLimit(event.currentTarget.value)
+                  setChosenMode("fallback")
+                }}
+              />
+            </label>
+          )}
+        </>
       )}
     </Confirm>
   )

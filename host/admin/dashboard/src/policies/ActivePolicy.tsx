@@ -1,15 +1,15 @@
-import { change } from "../api/client"
 import type { Resource } from "../api/poll"
 import type { PolicyList } from "../api/types"
 import { time } from "../lib/format"
-import { link } from "../lib/route"
 import { Action } from "../ui/action"
 import { Staleness } from "../ui/Card"
-import { ask, Confirm } from "../ui/dialog"
+import { ask } from "../ui/dialog"
 import { Icon } from "../ui/Icon"
 import { Badge, Notice } from "../ui/status"
 import { Message } from "../ui/Text"
-import { nameOf } from "./catalog"
+import { nameOf, NATIVE } from "./catalog"
+import { FAILURE_EFFECTS } from "./FailureChange"
+import { RollbackDialog } from "./RollbackDialog"
 
 export function ActivePolicy({ list, source }: { list: PolicyList; source: Resource<unknown> }) {
   const { active, previous, without_effect } = list
@@ -29,28 +29,12 @@ export function ActivePolicy({ list, source }: { list: PolicyList; source: Resou
           </Action>
         )}
       </header>
+      {active !== NATIVE && <p class="detail">If it fails, {FAILURE_EFFECTS[list.settings.on_failure]}.</p>}
       {without_effect !== null && (
         <Notice tone="warning">
           <Message>{without_effect}</Message>
         </Notice>
       )}
     </section>
-  )
-}
-
-function RollbackDialog({ list, previous }: { list: PolicyList; previous: string }) {
-  const confirm = async () => {
-    // Naming the policy makes this a no-op if another one has become active meanwhile.
-    const { name } = await change<{ name: string }>("POST", "policies/rollback", { digest: list.active })
-    location.hash = link("policies")
-    return `The active policy is now ${name}.`
-  }
-  return (
-    <Confirm title={`Roll back ${nameOf(list, list.active)}?`} verb="Roll back" danger onConfirm={confirm}>
-      <p>
-        <strong>{nameOf(list, previous)}</strong> becomes active again, with the configuration and failure mode that it
-        had. Streams that have moved do not return by themselves.
-      </p>
-    </Confirm>
   )
 }

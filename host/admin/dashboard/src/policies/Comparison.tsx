@@ -23,7 +23,14 @@ export function Comparison({ nodes, preview: { data, error, isCurrent }, title, 
       <div class="comparison">
         <figure>
           <figcaption>Now</figcaption>
-          <Columns label="Present placement" columns={before} groups={groups} top={top} />
+          {/* The first preview has other groups, so animating towards it would overshoot. */}
+          <Columns
+            key={data ? "preview" : "nodes"}
+            label="Present placement"
+            columns={before}
+            groups={groups}
+            top={top}
+          />
           {data && <Figures figures={data.before} />}
         </figure>
         <Icon name="arrow" />

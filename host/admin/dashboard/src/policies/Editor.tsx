@@ -1,47 +1,67 @@
+import { useRef } from "preact/hooks"
 import { useSession } from "../shell/session"
 import { Action } from "../ui/action"
-import { Card } from "../ui/Card"
 import { Badge } from "../ui/status"
+import type { Draft } from "./drafts"
 
 interface Props {
-  config: string
-  /** The configuration in use. Empty unless the policy is active. */
-  saved: string
+  draft: Draft | undefined
+  /** The text without a draft. */
+  initial: string
+  /** The `settings.version` of the active policy. */
+  version: number
   example: string | undefined
   isRejected: boolean
   isAccepted: boolean
   /** `undefined` discards the draft. */
-  onChange: (config: string | undefined) => void
+  onChange: (draft: Draft | undefined) => void
 }
 
-export function Editor({ config, saved, example, isRejected, isAccepted, onChange }: Props) {
+/** Whatever typing changes is below the text, so that the text stays in place. */
+export function Editor({ draft, initial, version, example, isRejected, isAccepted, onChange }: Props) {
   const { isOperator } = useSession()
-  const actions = (
-    <>
-      {isRejected ? <Badge tone="error">Invalid</Badge> : isAccepted && <Badge tone="good">Valid</Badge>}
-      {example !== undefined && example !== config && <Action onClick={() => onChange(example)}>Use example</Action>}
-      {saved !== "" && config !== saved && <Action onClick={() => onChange(undefined)}>Revert</Action>}
-    </>
-  )
+  const numbers = useRef<HTMLPreElement>(null)
+  const current = draft ?? { text: initial, version, replaced: [] }
+  const { text, replaced } = current
+  const [restorable, ...older] = replaced
+  const ownText = draft && text !== example ? [text] : []
+  const edit = (text: string, replaced: string[]) =>
+    onChange(text === initial && replaced.length === 0 ? undefined : { ...current, text, replaced })
   return (
-    <Card
-      title="Configuration"
-      subtitle={config === example && "An example from your prefixes and labels. Edit it."}
-      actions={actions}
-    >
-      <textarea
-        class="mono"
-        aria-label="Configuration text"
-        aria-invalid={isRejected}
-        placeholder="Empty. The policy defines the format."
-        rows={12}
-        wrap="off"
-        spellcheck={false}
-        autocapitalize="off"
-        readOnly={!isOperator}
-        value={config}
-        onInput={(event) => onChange(event.currentTarget.value)}
-      />
-    </Card>
+    <section class="editor" aria-label="Configuration">
+      <h3>Configuration</h3>
+      <div class="numbered">
+        <pre ref={numbers} aria-hidden="true">
+          {text
+            .split("\n")
+            .map((_, index) => `${index + 1}\n`)
+            .join("")}
+        </pre>
+        <textarea
+          aria-label="Configuration text"
+          aria-invalid={isRejected}
+          placeholder="Empty. The policy defines the format."
+          rows={12}
+          wrap="off"
+          spellcheck={false}
+          autocapitalize="off"
+          readOnly={!isOperator}
+          value={text}
+          onInput={(event) => edit(event.currentTarget.value, replaced)}
+          onScroll={(event) => numbers.current?.scrollTo({ top: event.currentTarget.scrollTop })}
+        />
+      </div>
+      <div class="row">
+        {example !== undefined && example !== text && (
+          <Action onClick={() => edit(example, [...ownText, ...replaced])}>Use example</Action>
+        )}
+        {restorable !== undefined && (
+          <Action onClick={() => edit(restorable, [...older, ...ownText])}>Restore draft</Action>
+        )}
+        {draft && <Action onClick={() => onChange(undefined)}>Discard draft</Action>}
+        <span class="detail grow">{text === example && "An example from your prefixes and labels. Edit it."}</span>
+        {isRejected ? <Badge tone="error">Invalid</Badge> : isAccepted && <Badge tone="good">Valid</Badge>}
+      </div>
+    </section>
   )
 }

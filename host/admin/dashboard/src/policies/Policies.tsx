@@ -7,6 +7,7 @@ import { ActivePolicy } from "./ActivePolicy"
 import { catalog } from "./catalog"
 import { AuditLog, Failures } from "./History"
 import { Library } from "./Library"
+import { LiftedReport } from "./Lifted"
 import { Routes } from "./Routes"
 import { Shadow } from "./Shadow"
 import { Workbench } from "./Workbench"
@@ -28,7 +29,8 @@ export function Policies() {
         <Library list={list} entries={entries} selected={selected} />
       </div>
       <div class="stack">
-        {list.shadow !== null && <Shadow key={list.shadow} />}
+        <LiftedReport version={list.settings.version} />
+        {list.shadow !== null && <Shadow key={list.shadow} list={list} digest={list.shadow} />}
         {selected && <Workbench list={list} entry={selected} />}
         <Routes />
         <div class="split">

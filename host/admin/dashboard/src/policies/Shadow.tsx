@@ -1,12 +1,13 @@
 import { change } from "../api/client"
 import { usePoll } from "../api/poll"
-import type { ShadowClass, ShadowReport, Tally } from "../api/types"
+import type { PolicyList, ShadowClass, ShadowReport, Tally } from "../api/types"
 import { age, count, plural } from "../lib/format"
 import { Action } from "../ui/action"
 import { Card } from "../ui/Card"
 import { ask, Confirm } from "../ui/dialog"
 import { type Column, Table } from "../ui/Table"
 import { LongText, Message, Text } from "../ui/Text"
+import { ActivateDialog } from "./ActivateDialog"
 
 const MAX_ROWS = 50
 const NAME_LENGTH = 100
@@ -20,17 +21,33 @@ const COLUMNS: Column[] = [
   "Shadow",
 ]
 
-export function Shadow() {
+export function Shadow({ list, digest }: { list: PolicyList; digest: string }) {
   const source = usePoll<ShadowReport>("policies/shadow")
   const { name, placements, routes, skipped, classes = [], since = [] } = source.data ?? {}
   const hasAllClasses = since.every((start) => start.age_seconds !== null)
   const withExamples = hasAllClasses ? [placements] : [placements, routes]
+  const { shadow_config: config, settings } = list
+  const actions = (
+    <>
+      <Action onClick={() => ask(<StopDialog />)}>Stop shadowing…</Action>
+      {typeof config === "string" && (
+        <Action
+          primary
+          onClick={() =>
+            ask(<ActivateDialog list={list} digest={digest} config={config} replaces={settings.version} />)
+          }
+        >
+          Activate the shadow…
+        </Action>
+      )}
+    </>
+  )
   return (
     <Card
       title="Shadow report"
       subtitle={name && `How ${name} would have made the decisions since shadowing began.`}
       source={source}
-      actions={<Action onClick={() => ask(<StopDialog />)}>Stop shadowing…</Action>}
+      actions={actions}
     >
       <div class="split">
         {placements && (

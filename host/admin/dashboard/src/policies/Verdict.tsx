@@ -4,21 +4,34 @@ import { Notice } from "../ui/status"
 import { Message, Text } from "../ui/Text"
 import { Warnings } from "./Warnings"
 
+const isLift = ({ kind }: { kind: string }) => kind === "admitted" || kind === "permitted"
+
+/** Whether the rehearsal failed because the policy admits a request or permits a node that the active one does not. */
+export const liftsRule = ({ regressions }: Rehearsal) => regressions.some(isLift)
+
 /** The result of a rehearsal, as `policy activate` prints it. */
 export function Verdict({ rehearsal }: { rehearsal: Rehearsal }) {
-  const { passed, summary, regressions, lockouts, difference, causes, warnings, gaps, caveats } = rehearsal
+  const { passed, summary, regressions, lockouts, lifted = [], difference, causes, warnings, gaps, caveats } = rehearsal
   const isCutShort = !passed && regressions.length === 0
-  const isClear = passed && warnings.length === 0
+  const isClear = passed && warnings.length + lifted.length === 0
   return (
     <>
-      <Notice tone={isClear ? "good" : passed || isCutShort ? "info" : "error"}>
+      <Notice
+        tone={isClear ? "good" : passed && lifted.length > 0 ? "warning" : passed || isCutShort ? "info" : "error"}
+      >
         <strong>Rehearsal {passed ? "passed" : isCutShort ? "cut short" : "failed"}:</strong> <Text>{summary}</Text>.
         {lockouts.map((lockout) => (
           <p>
             <Message>{`It ${lockout}`}</Message>
           </p>
         ))}
+        {lifted.map((line) => (
+          <p>
+            <strong>Lifts a rule:</strong> <Message>{`it ${line}`}</Message>
+          </p>
+        ))}
         {regressions
+          .filter((regression) => !isLift(regression))
           .flatMap(({ examples }) => examples)
           .map(({ input, reason }) => (
             <span class="detail">
@@ -26,7 +39,7 @@ export function Verdict({ rehearsal }: { rehearsal: Rehearsal }) {
             </span>
           ))}
         {difference && <Changes name="Requests" changes={difference.requests} />}
-        {difference && <Changes name="Placements" changes={difference.placements} />}
+        {difference && <Changes name="Placements of new streams" changes={difference.placements} />}
         {causes.map((cause) => (
           <p>
             <Message>{`Likely cause: ${cause}.`}</Message>

@@ -69,4 +69,4 @@ export function nameOf(list: PolicyList, digest: string): string {
 }
 
 /** Like the API, a new version of the active policy starts from its settings. */
-export const inheritsSettings = (list: PolicyList, entry: Entry) => entry.name === nameOf(list, list.active)
+export const inheritsSettings = (list: PolicyList, name: string) => name === nameOf(list, list.active)

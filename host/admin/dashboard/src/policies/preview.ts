@@ -8,18 +8,18 @@ export interface PreviewState {
   /** The last successful preview. It is kept while the next one loads, so that the picture can animate. */
   data?: Preview
   error?: ApiError
-  /** Whether `data` or `error` belongs to the present policy and configuration. */
+  /** Whether `data` or `error` belongs to the present policy, configuration and active version. */
   isCurrent: boolean
 }
 
 /**
- * Previews a policy, and again whenever the configuration or `revision` changes. A preview runs the planner, so it is
- * not polled, and the next one waits for the previous.
+ * Previews a policy, and again whenever an argument changes. `version` is that of the active policy. A preview runs the
+ * planner, so it is not polled, and the next one waits for the previous.
  */
-export function usePreview(digest: string | null, config: string, revision: string): PreviewState {
+export function usePreview(digest: string | null, config: string, version: number, revision: string): PreviewState {
   const [state, setState] = useState<{ input?: string; data?: Preview; error?: ApiError }>({})
   const queue = useRef(Promise.resolve())
-  const input = JSON.stringify([digest, config])
+  const input = JSON.stringify([digest, config, version])
   const wanted = useRef(input)
   wanted.current = input
 

@@ -19,7 +19,8 @@ export function SignIn({ reason }: { reason: string }) {
         <h1>Sign in</h1>
         <p class="muted">
           Paste the token from <code>--admin-token-file</code>, or from <code>--admin-read-token-file</code> for
-          read-only access. Only this tab keeps it.
+          read-only access. A node that has generated its token keeps it in the file <code>admin-token</code> of its
+          data directory. Only this tab stores the token.
         </p>
         <label class="field">
           Admin token
