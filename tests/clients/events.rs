@@ -111,10 +111,9 @@ fn readers_resume_without_gaps_or_duplicates() {
     });
 }
 
-/// The client resumes by itself only because the response has `Connection: close`. Otherwise it reports an error,
-/// as it always does on Node 26. The reader then resumes from its offset.
+/// The client reports the cut as an error. The reader then resumes from its offset.
 #[test]
-fn an_official_client_that_has_kept_up_resumes_when_its_node_is_killed() {
+fn an_official_client_reports_an_error_when_its_node_is_killed() {
     run(async {
         let cluster = start(&["--routing", "forward"]).await?;
         let streams = ["/events/killed".to_owned()];
@@ -132,10 +131,7 @@ fn an_official_client_that_has_kept_up_resumes_when_its_node_is_killed() {
         cluster.client().post(&url).header("stream-closed", "true").follow().await?.expect(204)?;
         let result = program.result().await?;
         ensure!(result["wrong"] == json!([]) && result["seen"] == json!([writer.next]), "{result}");
-
-        let cut = Program::node("cut.js", &[])?.result().await?;
-        let errors = u64::from(cut["is_reported"] == true);
-        ensure!(result["broken"] == errors, "the client should report {errors} errors: {result}");
+        ensure!(result["broken"] == 1, "the client should report one error: {result}");
         Ok(())
     });
 }

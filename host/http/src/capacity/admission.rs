@@ -14,6 +14,7 @@ use futures_util::future::OptionFuture;
 use headwater_node_stream::quota::ReaderSlot;
 use http::Version;
 use std::sync::atomic::Ordering::Relaxed;
+use tokio_util::sync::CancellationToken;
 
 /// A quarter of `--max-connections`, up to this many, is not available to live readers.
 const MAX_RESERVED: usize = 1_000;
@@ -32,12 +33,17 @@ pub struct AdmittedReader {
     _quota: ReaderSlot,
     /// `None` with `--auth none`.
     place: Option<Place>,
+    /// Closes the reader's connection. `None` if other requests share that.
+    close: Option<CancellationToken>,
 }
 
-impl AdmittedReader {
-    /// Whether it has lost its place to a reader with another credential.
-    pub fn is_displaced(&self) -> bool {
-        self.place.as_ref().is_some_and(|place| place.displaced.is_cancelled())
+impl Drop for AdmittedReader {
+    /// A reader that has lost its place to another credential frees its connection too.
+    fn drop(&mut self) {
+        let is_displaced = self.place.as_ref().is_some_and(|place| place.displaced.is_cancelled());
+        if let Some(close) = self.close.as_ref().filter(|_| is_displaced) {
+            close.cancel();
+        }
     }
 }
 
@@ -108,8 +114,11 @@ impl Shared {
         if connection.is_some_and(|connection| !connection.has_reader.swap(true, Relaxed)) {
             self.admission.reader_connections.fetch_add(1, Relaxed);
         }
-        let place = self.auth.is_some().then(|| shares.add(holder, input.head.version >= Version::HTTP_2));
-        Ok(AdmittedReader { _quota, place })
+
+        let is_multiplexed = input.head.version >= Version::HTTP_2;
+        let place = self.auth.is_some().then(|| shares.add(holder, is_multiplexed));
+        let close = connection.filter(|_| !is_multiplexed).map(|connection| connection.close.clone());
+        Ok(AdmittedReader { _quota, place, close })
     }
 
     /// Whether another node may relay a new live read. If not, it forwards the request, which has a credential.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
 /// How long a refusal is reported.
 const REPORT_LIFETIME: Duration = Duration::from_secs(30);
@@ -83,8 +83,8 @@ pub struct ClientConnection {
     /// Whether it was accepted into the room for writers.
     pub is_reserved: AtomicBool,
     reader_connections: Arc<AtomicU64>,
-    /// Notified to close the connection once its requests are complete.
-    pub close: Notify,
+    /// Cancelled to close the connection once its requests are complete.
+    pub close: CancellationToken,
     /// HTTP/2 requests in flight. Counted only with a memory limit.
     pub requests: AtomicUsize,
     pub socket: SocketState,
@@ -98,7 +98,7 @@ impl ClientConnection {
             has_events: false.into(),
             is_reserved: false.into(),
             reader_connections: admission.reader_connections.clone(),
-            close: Notify::new(),
+            close: CancellationToken::new(),
             requests: AtomicUsize::new(0),
             socket: SocketState::new(env),
         }

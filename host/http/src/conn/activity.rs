@@ -1,17 +1,20 @@
 //! Tracks the requests and writes of a connection, to tell which of its timeouts applies.
 
 use super::connection::{Ended, Timeouts};
-use super::executor;
+use super::{chunked, executor};
 use bytes::Bytes;
 use headwater_env::Clock;
 use http::Response;
 use http_body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;
-use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
+
+/// How long a closing HTTP/1 connection stays open after a response that could not announce the close. A proxy may
+/// reuse it at once, and cannot repeat an append that meets the close. An `EventSource` reconnects only later.
+const REUSE_TIME: Duration = Duration::from_millis(250);
 
 /// Tracks which timeout applies to a connection.
 pub struct Activity {
@@ -31,8 +34,10 @@ struct State {
     used: bool,
     /// All output was flushed.
     sent: bool,
-    /// A response waits for the next flush.
-    holds_response: bool,
+    /// The last response had a length.
+    had_length: bool,
+    /// The connection has HTTP/1, and is about to be closed.
+    is_closing: bool,
 }
 
 impl State {
@@ -81,11 +86,32 @@ impl Activity {
         state.in_flight == 0 && state.sent
     }
 
-    /// Records that all output so far is written. Returns whether a response has waited for that, and must be woken.
-    pub fn flushed(&self) -> bool {
-        let mut state = self.state.lock();
-        state.sent = true;
-        std::mem::take(&mut state.holds_response)
+    /// Whether a request was received.
+    pub fn is_used(&self) -> bool {
+        self.state.lock().used
+    }
+
+    /// Makes further HTTP/1 responses announce a close.
+    pub fn begin_close(&self) {
+        self.state.lock().is_closing = true;
+    }
+
+    /// The least time until hyper may be told to close an HTTP/1 connection. Any head that it writes after that gets
+    /// `Connection: close`, with or without a length.
+    pub fn time_to_close(&self) -> Duration {
+        let state = self.state.lock();
+        if state.in_flight > 0 || !state.used {
+            REUSE_TIME
+        } else if state.had_length {
+            Duration::ZERO
+        } else {
+            (state.idle_since + REUSE_TIME).saturating_sub(self.clock.monotonic())
+        }
+    }
+
+    /// Records that all output so far is written.
+    pub fn flushed(&self) {
+        self.state.lock().sent = true;
     }
 
     /// Records whether a write has made progress.
@@ -114,14 +140,6 @@ impl InFlight {
         state.used = true;
         InFlight { activity: activity.clone() }
     }
-
-    /// Holds back an HTTP/1 response until earlier output is written, so that its head begins the socket's next write.
-    pub async fn after_flush<B>(&self, response: Response<B>) -> Response<B> {
-        let state = &self.activity.state;
-        state.lock().holds_response = true;
-        poll_fn(|_| if state.lock().holds_response { Poll::Pending } else { Poll::Ready(()) }).await;
-        response
-    }
 }
 
 impl Drop for InFlight {
@@ -138,8 +156,15 @@ pub struct TrackedBody<B> {
     in_flight: InFlight,
 }
 
-pub fn track<B>(response: Response<B>, in_flight: InFlight) -> Response<TrackedBody<B>> {
-    in_flight.activity.state.lock().sent = false;
+pub fn track<B: Body>(mut response: Response<B>, in_flight: InFlight) -> Response<TrackedBody<B>> {
+    let mut state = in_flight.activity.state.lock();
+    state.sent = false;
+    state.had_length = chunked::has_length(&response);
+    if state.is_closing {
+        chunked::announce_close(&mut response);
+    }
+    drop(state);
+
     response.map(|body| TrackedBody { body, in_flight })
 }
 

@@ -5,12 +5,12 @@
 
 use crate::body::BoxError;
 use crate::conn::activity::{Activity, InFlight, track};
-use crate::conn::socket::Socket;
-use crate::conn::{chunked, executor};
+use crate::conn::executor;
+use crate::conn::socket::{PREFACE, Socket};
 use bytes::Bytes;
 use headwater_env::wake::Relay;
 use headwater_env::{Connection, Env};
-use http::{Request, Response, StatusCode, Version};
+use http::{Request, Response, StatusCode};
 use http_body::Body;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -67,6 +67,16 @@ pub enum Ended {
     Stuck,
 }
 
+/// How far a graceful close has come.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Serving,
+    /// It was requested, and hyper does not know yet.
+    Closing,
+    /// hyper closes the connection once it is idle.
+    ShutDown,
+}
+
 /// Grace period before a connection is closed.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -116,48 +126,57 @@ where
 
     let service = service_fn(|request: Request<Incoming>| {
         let in_flight = InFlight::new(&activity);
-        let has_chunks = request.version() == Version::HTTP_11;
         // Boxed: hyper keeps the room for this future as long as the connection lives.
         let response = Box::pin((handlers.requests)(request));
-        async move {
-            let mut response = response.await;
-            if has_chunks && chunked::must_hide_close(&response) {
-                response = Box::pin(in_flight.after_flush(response)).await;
-            }
-            Ok::<_, Infallible>(track(response, in_flight))
-        }
+        async move { Ok::<_, Infallible>(track(response.await, in_flight)) }
     });
 
+    let is_http1 = !socket.unread.starts_with(PREFACE);
     let mut serving = pin!({
         // A borrow of the outer variable would keep its room in this future.
         let socket = socket;
-        let builder = for_version(builder, &socket.unread);
+        let builder = for_version(builder, is_http1);
         builder.serve_connection(TokioIo::new(socket), service).into_owned()
     });
 
-    let mut stopping = false;
-    let mut closing = false;
+    let mut phase = Phase::Serving;
+    let mut is_quiet = false;
     let supervised = async {
         loop {
-            let left = if closing { CLOSE_TIMEOUT } else { activity.left(timeouts) };
+            let mut left = if is_quiet { CLOSE_TIMEOUT } else { activity.left(timeouts) };
+            if phase == Phase::Closing {
+                let delay = if is_http1 { activity.time_to_close() } else { Duration::ZERO };
+                if delay.is_zero() {
+                    phase = Phase::ShutDown;
+                    serving.as_mut().graceful_shutdown();
+                } else {
+                    left = left.min(delay);
+                }
+            }
+
             let served = tokio::select! {
                 biased;
-                served = env.timeout(left, serving.as_mut()) => served,
-                () = stop.as_mut(), if !stopping => {
-                    stopping = true;
-                    serving.as_mut().graceful_shutdown();
+                // First, so that a response that the stop has caused announces the close.
+                () = stop.as_mut(), if phase == Phase::Serving => {
+                    phase = Phase::Closing;
+                    if is_http1 {
+                        activity.begin_close();
+                    }
                     continue;
                 }
+                served = env.timeout(left, serving.as_mut()) => served,
             };
             if let Some(served) = served {
-                return if closing { Ended::Quiet } else { ended(served) };
+                return if is_quiet { Ended::Quiet } else { ended(served) };
             }
 
             match activity.ends(timeouts) {
                 None => {}
-                Some(Ended::Quiet) if !closing => {
+                // hyper would still serve a first request whose head has begun, and announce the close.
+                Some(Ended::Quiet) if is_http1 && !activity.is_used() => return Ended::Quiet,
+                Some(Ended::Quiet) if !is_quiet => {
                     // An HTTP/2 request may be in flight. It is served after GOAWAY.
-                    closing = true;
+                    is_quiet = true;
                     serving.as_mut().graceful_shutdown();
                 }
                 Some(why) => return why,
@@ -169,10 +188,9 @@ where
     Relay::new(env.with_shared_timer(supervised)).await
 }
 
-/// Turns off hyper's version detection if `first` cannot begin HTTP/2. The detection splits the first request into
-/// two reads, for which hyper doubles the connection's buffer.
-fn for_version(builder: &Builder<Executor>, first: &[u8]) -> Builder<Executor> {
-    let is_http1 = first.iter().zip(b"PRI").any(|(byte, preface)| byte != preface);
+/// Turns off hyper's version detection for HTTP/1. The detection splits the first request into two reads, for which
+/// hyper doubles the connection's buffer.
+fn for_version(builder: &Builder<Executor>, is_http1: bool) -> Builder<Executor> {
     let detects = builder.is_http1_available() && builder.is_http2_available();
     if is_http1 && detects { builder.clone().http1_only() } else { builder.clone() }
 }
@@ -268,12 +286,11 @@ mod tests {
     }
 
     #[test]
-    fn only_a_possible_preface_needs_version_detection() {
+    fn only_http2_needs_version_detection() {
         let builder = Builder::new(Executor::new(&World::new(1).env("n"), TIMEOUTS));
-        for (first, detects) in [("GET / ", false), ("PU", false), ("P", true), ("PRI * HTTP/2.0", true)] {
-            assert_eq!(for_version(&builder, first.as_bytes()).is_http2_available(), detects, "{first}");
-        }
-        assert!(for_version(&builder.http2_only(), b"GET").is_http2_available());
+        assert!(!for_version(&builder, true).is_http2_available());
+        assert!(for_version(&builder, false).is_http2_available());
+        assert!(for_version(&builder.http2_only(), true).is_http2_available());
     }
 
     /// hyper has buffered the end of a response or a rejection, and the client reads it slowly.

@@ -140,8 +140,8 @@ async fn serve(
     let stop = async {
         tokio::select! {
             biased;
-            _ = stopping.wait_for(|stop| *stop) => {}
-            () = client.close.notified() => {}
+            _ = stopping.wait_for(|stop| *stop) => client.close.cancel(),
+            () = client.close.cancelled() => {}
         }
     };
 

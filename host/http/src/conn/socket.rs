@@ -1,8 +1,8 @@
-//! The socket as hyper sees it: reports write progress, corrects hyper's response heads, and closes without a reset.
+//! The socket as hyper sees it: reports write progress, explains hyper's rejections, and closes without a reset.
 
 use super::activity::Activity;
 use super::connection::{Ended, ended, part};
-use super::{chunked, rejection};
+use super::rejection;
 use bytes::{Buf, Bytes};
 use headwater_env::{Connection, Env};
 use http::{Response, StatusCode};
@@ -20,6 +20,9 @@ const MAX_JOINED_WRITE: usize = 1 << 10;
 /// Enough for the headers of most requests.
 const FIRST_READ: usize = 4 << 10;
 
+/// How every HTTP/2 connection begins.
+pub const PREFACE: &[u8] = b"PRI * HTTP/2.0";
+
 /// The socket, and what is held as long as it is open.
 pub struct Socket<H: Send + 'static> {
     inner: Option<(Box<dyn Connection>, H)>,
@@ -30,8 +33,6 @@ pub struct Socket<H: Send + 'static> {
     refusals: fn(StatusCode) -> Response<Bytes>,
     /// Unsent bytes that replace output of hyper.
     replacement: Bytes,
-    /// The next write begins with the head of a response that must not announce a close.
-    hides_close: bool,
     activity: Arc<Activity>,
     env: Env,
 }
@@ -50,13 +51,12 @@ impl<H: Send + Unpin + 'static> Socket<H> {
             over: false,
             refusals,
             replacement: Bytes::new(),
-            hides_close: false,
             activity,
             env: env.clone(),
         }
     }
 
-    /// Waits for the first input.
+    /// Waits for enough input to tell the version of HTTP.
     pub async fn read_ahead(
         mut self,
         limit: Duration,
@@ -64,12 +64,18 @@ impl<H: Send + Unpin + 'static> Socket<H> {
     ) -> Result<Self, Ended> {
         let env = self.env.clone();
         let mut first = Vec::with_capacity(FIRST_READ);
+        let read = async {
+            while PREFACE.starts_with(&first) && self.read_buf(&mut first).await? > 0 {}
+            io::Result::Ok(())
+        };
         let read = tokio::select! {
             biased;
-            read = env.timeout(limit, self.read_buf(&mut first)) => read.ok_or(Ended::Quiet)?,
+            read = env.timeout(limit, read) => read.ok_or(Ended::Quiet)?,
             () = stop => return Err(Ended::Closed),
         };
-        if read.map_err(|error| ended(Err(error.into())))? == 0 {
+
+        read.map_err(|error| ended(Err(error.into())))?;
+        if self.over {
             return Err(Ended::Closed);
         }
 
@@ -86,15 +92,6 @@ impl<H: Send + Unpin + 'static> Socket<H> {
         self.activity.wrote(polled.is_ready());
         self.over |= matches!(polled, Poll::Ready(Err(_)));
         polled
-    }
-
-    /// Replaces the head at the start of `output` if it announces a close. Returns its length if so.
-    #[cold]
-    fn hide_close(&mut self, output: &[u8]) -> Option<usize> {
-        self.hides_close = false;
-        let (length, head) = chunked::hide_close(output)?;
-        self.replacement = head;
-        Some(length)
     }
 
     #[inline]
@@ -142,11 +139,6 @@ impl<H: Send + Unpin + 'static> AsyncWrite for Socket<H> {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_replacement(context))?;
-        if self.hides_close
-            && let Some(length) = self.hide_close(bytes)
-        {
-            return Poll::Ready(Ok(length));
-        }
         if self.activity.is_drained()
             && let Some(rejection) = rejection::in_words(bytes, self.refusals)
         {
@@ -161,11 +153,7 @@ impl<H: Send + Unpin + 'static> AsyncWrite for Socket<H> {
     /// hyper flushes when it has written everything.
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_replacement(context))?;
-        if self.activity.flushed() {
-            self.hides_close = true;
-            // Over HTTP/1, the response runs on this task.
-            context.waker().wake_by_ref();
-        }
+        self.activity.flushed();
         self.io().poll_flush(context)
     }
 
@@ -187,11 +175,6 @@ impl<H: Send + Unpin + 'static> AsyncWrite for Socket<H> {
         }
 
         ready!(self.poll_replacement(context))?;
-        if self.hides_close
-            && let Some(length) = slices.first().and_then(|head| self.hide_close(head))
-        {
-            return Poll::Ready(Ok(length));
-        }
 
         let polled = if slices.iter().map(|slice| slice.len()).sum::<usize>() <= MAX_JOINED_WRITE {
             let mut joined = [0; MAX_JOINED_WRITE];

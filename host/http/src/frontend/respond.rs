@@ -4,7 +4,6 @@ use super::Frontend;
 use super::detach::DetachOnDrop;
 use crate::body::Body;
 use crate::capacity::memory::Pressure;
-use crate::capacity::overload::ClientConnection;
 use crate::capacity::{Abort, RequestCharge};
 use crate::conn::chunked;
 use crate::error::Problem;
@@ -97,6 +96,9 @@ impl Frontend {
         let result = if !(is_admitted && exchange.reserve_window()) {
             exchange.upload.abandon();
             Err(self.shared.refuse_request())
+        } else if self.is_last_read(&head) && wants_events(&head) {
+            // Unlike events, this response has a length, and so can announce the close.
+            Ok(live::reconnect(self.shared.retry()))
         } else {
             // Pinned first, because each wrapper would copy it.
             let handler = pin!(self.dispatch(sender, &head, &id, &mut exchange, &mut observation));
@@ -182,23 +184,17 @@ impl Frontend {
         self.count_response(sender, response.status());
 
         let is_read = head.method == Method::GET && !response.status().is_client_error();
-        // A compressed response cannot announce a close, which is then left to the next read.
-        let can_announce_close = || head.version >= Version::HTTP_2 || !chunked::must_hide_close(response);
-        let is_crowding = is_read && can_announce_close() && self.close_if_crowding();
-        // An SSE client may have vanished, so do not keep its connection.
         let is_sse = is_read
             && response.headers().get(header::CONTENT_TYPE) == Some(&response::EVENT_STREAM)
             && wants_events(head);
-        let is_displaced =
-            exchange.reader.as_ref().is_some_and(|reader| reader.is_displaced()) && can_announce_close();
-        if (is_sse || is_displaced || is_crowding) && head.version < Version::HTTP_2 {
-            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-        }
         if !is_sse {
             // A long-poll frees its place now, because the next one may follow the last byte at once.
             exchange.reader = None;
         } else if let Some(connection) = &self.connection {
             connection.has_events.store(true, Relaxed);
+        }
+        if is_read {
+            self.close_if_needed(head, response, is_sse);
         }
 
         let credential = exchange.credential.take_if(|_| head.method == Method::GET);
@@ -268,26 +264,41 @@ impl Frontend {
 
     /// Turns off compression, here and on the owner, for the last read of an HTTP/1 connection. See [`chunked`].
     fn keep_length_if_closing(&self, head: &mut request::Parts) {
-        let is_crowding = head.version < Version::HTTP_2 && self.crowding_connection().is_some();
-        if is_crowding || chunked::needs_length(head.version, &head.headers) {
+        let is_last = self.is_last_read(head) || (head.version < Version::HTTP_2 && self.is_crowding());
+        if is_last || chunked::needs_length(head.version, &head.headers) {
             head.headers.remove(header::ACCEPT_ENCODING);
         }
     }
 
-    /// Closes the connection of a reader if it takes the room of a writer. Returns whether it does.
-    fn close_if_crowding(&self) -> bool {
-        let Some(connection) = self.crowding_connection() else { return false };
-        connection.close.notify_one();
-        true
+    /// Closes the connection of a reader that takes the room of a writer, was displaced, or was told to reconnect.
+    fn close_if_needed(&self, head: &request::Parts, response: &mut Response<Body>, is_sse: bool) {
+        let Some(connection) = &self.connection else { return };
+        if head.version >= Version::HTTP_2 {
+            if self.is_crowding() {
+                connection.close.cancel();
+            }
+            return;
+        }
+
+        // Any other response cannot announce a close, which is then left to the next read.
+        if chunked::has_length(response) && (is_sse || self.is_last_read(head) || self.is_crowding()) {
+            chunked::announce_close(response);
+        }
     }
 
-    /// This request's connection, if it takes the room of a writer.
+    /// Whether a request is a read on an HTTP/1 connection that is about to be closed.
+    fn is_last_read(&self, head: &request::Parts) -> bool {
+        let is_http1_read = head.method == Method::GET && head.version < Version::HTTP_2;
+        let connection = self.connection.as_deref().filter(|_| is_http1_read);
+        connection.is_some_and(|connection| connection.close.is_cancelled())
+    }
+
+    /// Whether this request's connection takes the room of a writer.
     ///
     /// A client that was there before the node became crowded keeps its connection, because it might not get another.
-    fn crowding_connection(&self) -> Option<&ClientConnection> {
-        let connection = self.connection.as_deref()?;
-        let is_crowding = connection.is_reserved.load(Relaxed) && self.shared.crowded(connection).is_some();
-        is_crowding.then_some(connection)
+    fn is_crowding(&self) -> bool {
+        let Some(connection) = self.connection.as_deref() else { return false };
+        connection.is_reserved.load(Relaxed) && self.shared.crowded(connection).is_some()
     }
 }
 

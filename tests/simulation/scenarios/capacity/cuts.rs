@@ -12,6 +12,7 @@ use headwater_harness::raw::{Head, request};
 use headwater_harness::sse::Events;
 use serde_json::json;
 use std::time::Duration;
+use tokio::time::Instant;
 
 const GZIP: (&str, &str) = ("accept-encoding", "gzip");
 const CLOSE: (&str, &str) = ("connection", "close");
@@ -128,6 +129,95 @@ fn a_node_that_stops_during_a_compressed_read_does_not_announce_the_close() {
     });
 }
 
+/// Reads a response without a length, up to its last chunk.
+async fn expect_chunks(socket: &mut Socket) -> Result<()> {
+    let head = socket.head().await?;
+    ensure!(head.status == 200 && head.header("transfer-encoding") == Some("chunked"), "{head:?}");
+    ensure!(head.header("connection").is_none(), "{head:?}");
+    socket.body(&head).await.map(drop)
+}
+
+#[test]
+fn a_node_that_stops_before_the_head_of_an_sse_response_does_not_announce_the_close() {
+    scenario(async |cluster| {
+        start(cluster).await?;
+        cluster.open_stream_on(OWNER, "/a").await?;
+
+        let read = request("GET", "/a?offset=-1&live=sse", &[EVENTS], b"");
+        let (first, rest) = read.split_at(20);
+        let mut socket = send(cluster, OWNER, first).await?;
+        sleep_ms(100).await;
+        cluster.parts(OWNER).frontend.stop();
+        sleep_ms(1_000).await;
+
+        socket.send(rest).await?;
+        ensure!(last_body(&mut socket).await?.starts_with("retry:"));
+        Ok(())
+    });
+}
+
+/// A proxy reuses a connection as soon as a response has ended.
+#[test]
+fn a_node_that_stops_serves_a_request_that_follows_an_sse_response() {
+    scenario(async |cluster| {
+        start(cluster).await?;
+        create(cluster, OWNER, "/text", "text/plain", text()).await?;
+
+        let sse = request("GET", "/text?offset=now&live=sse", &[], b"");
+        let mut writer = send(cluster, OWNER, &sse).await?;
+        let mut reader = send(cluster, OWNER, &sse).await?;
+        let mut follower = send(cluster, OWNER, &sse).await?;
+        let mut idle = send(cluster, OWNER, &sse).await?;
+        sleep_ms(100).await;
+        cluster.parts(OWNER).frontend.stop();
+        for socket in [&mut writer, &mut reader, &mut follower, &mut idle] {
+            expect_chunks(socket).await?;
+        }
+
+        reader.send(request("GET", "/text", &[GZIP], b"")).await?;
+        follower.send(&sse).await?;
+        ensure!(last_body(&mut reader).await? == text());
+        ensure!(last_body(&mut follower).await?.starts_with("retry:"));
+
+        writer.send(request("POST", "/text", &[("content-type", "text/plain")], b"x")).await?;
+        let head = writer.head().await?;
+        ensure!(head.status == 204 && head.header("connection") == Some("close"), "{head:?}");
+
+        let started = Instant::now();
+        ensure!(idle.closes().await && started.elapsed() < Duration::from_secs(1));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_connection_outlives_its_sse_response_unless_the_client_asks_for_a_close() {
+    scenario(async |cluster| {
+        start(cluster).await?;
+        create(cluster, OWNER, "/text", "text/plain", text()).await?;
+        cluster
+            .client()
+            .post(url(OWNER, "/text"))
+            .header("stream-closed", "true")
+            .send()
+            .await?
+            .expect(204)?;
+
+        let sse = |headers| request("GET", "/text?offset=-1&live=sse", headers, b"");
+        for node in [OWNER, RELAY] {
+            let mut socket = send(cluster, node, sse(&[])).await?;
+            expect_chunks(&mut socket).await?;
+            sleep_ms(5_000).await;
+
+            socket.send(sse(&[CLOSE])).await?;
+            let head = socket.head().await?;
+            ensure!(head.header("connection") == Some("close"), "{head:?}");
+            ensure!(String::from_utf8(socket.body(&head).await?)?.contains("streamClosed"));
+            ensure!(socket.closes().await, "the connection stayed open");
+        }
+        Ok(())
+    });
+}
+
 #[test]
 fn a_crowded_node_announces_every_close() {
     scenario(async |cluster| {
@@ -203,7 +293,7 @@ fn a_full_node_cuts_other_responses_and_lets_sse_readers_finish_their_event() {
         sleep_ms(2_000).await;
         ensure!(catch_up.body(&head).await.is_err(), "the stalled read was not cut");
         for (target, mut reader) in readers {
-            ensure!(reader.head.header("connection") == Some("close"));
+            ensure!(reader.head.header("connection").is_none());
             ensure!(ends_cleanly(&mut reader).await.context(target.to_owned())?, "{target} was not ended");
         }
 

@@ -131,6 +131,9 @@ fn a_token_that_holds_all_live_readers_yields_its_excess() {
             for reader in &mut held[..3] {
                 // The last chunk ends the response cleanly.
                 while !reader.chunk().await?.is_empty() {}
+
+                let ended = Instant::now();
+                ensure!(reader.closes().await && ended.elapsed().as_secs() < 1, "the connection stayed open");
             }
             ensure!(first.read_greedily(cluster, node, target, 503).await?.is_empty());
             drop((held, taken));

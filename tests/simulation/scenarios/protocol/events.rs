@@ -149,7 +149,7 @@ fn headers_disable_proxy_buffering() {
             ensure!(header("content-type") == "text/event-stream", "{:?}", events.head);
             ensure!(header("cache-control").contains("no-transform"), "{:?}", events.head);
             ensure!(header("x-accel-buffering") == "no", "{:?}", events.head);
-            ensure!(header("connection") == "close", "{:?}", events.head);
+            ensure!(events.head.header("connection").is_none(), "{:?}", events.head);
             ensure!(header("stream-sse-data-encoding") == "base64", "{:?}", events.head);
             ensure!(events.head.header("content-length").is_none(), "{:?}", events.head);
         }
