@@ -20,7 +20,7 @@ ACCEPT_EVENTS = (("accept", "text/event-stream"),)
 
 
 class FullNodeReaders(Load):
-    """Readers stall, and others connect, while the node stays short of its last resort."""
+    """Readers stall, and others connect, while the node stays above 7/8 of its limit."""
 
     # Each more than the share for connections holds, so that the node is crowded, and refuses the late ones.
     idle_readers = late_readers = 1_100
@@ -66,7 +66,7 @@ class FullNodeReaders(Load):
             self.failures.append(f"{refused} EventSources got 503, which closes them for good")
         if not await asyncio.to_thread(nodes.entry.metric, "headwater_memory_refused_requests_total"):
             raise Failure("the node refused no request, so it did not count the memory of its sockets")
-        self.notes.append(await self.witnesses.judge(self.limit))
+        self.notes.append(await self.witnesses.judge())
 
 
 FULL_NODE: dict[str, Callable[[], Load]] = {"full-node-readers": FullNodeReaders}

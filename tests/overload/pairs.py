@@ -141,7 +141,7 @@ class PairLoad(Load):
                     await hold()
 
             await self.run_clients(nodes, hold_with_late_witnesses)
-            self.notes.append(await witnesses.judge(self.limit))
+            self.notes.append(await witnesses.judge())
 
     async def run_clients(self, nodes: Nodes, hold: Hold) -> None:
         with Dialer(nodes.entry.port) as dialer:

@@ -19,7 +19,7 @@ from wire import LOOPBACK
 PROGRAM = Path(__file__).with_name("witness.js")
 EVENT_SOURCE = "event-source"
 # The outcomes that pass.
-EXACT, ERROR, LAST_RESORT = "exact", "error", "cut as the last resort"
+EXACT, ERROR = "exact", "error"
 
 
 @dataclass(frozen=True)
@@ -64,15 +64,15 @@ class Witnesses:
         await asyncio.sleep(seconds)
         await self.start(modes, seconds)
 
-    async def judge(self, limit: int) -> str:
+    async def judge(self) -> str:
         """Waits for all readers, and returns a summary."""
-        outcomes = [await self.outcome(witness, limit) for witness in self.started]
+        outcomes = [await self.outcome(witness) for witness in self.started]
         summary = "witnesses: " + ", ".join(f"{it.mode} {outcome}" for it, outcome in zip(self.started, outcomes))
-        if not set(outcomes) <= {EXACT, ERROR, LAST_RESORT}:
+        if not set(outcomes) <= {EXACT, ERROR}:
             raise Failure(summary)
         return summary
 
-    async def outcome(self, witness: Witness, limit: int) -> str:
+    async def outcome(self, witness: Witness) -> str:
         lines = (await witness.output.read()).splitlines()
         if code := await witness.process.wait():
             return f"exited with {code}"
@@ -86,10 +86,6 @@ class Witnesses:
         if is_prefix and error and witness.mode != EVENT_SOURCE:
             return ERROR
 
-        # See "Slow clients" in docs/limits.md.
-        entry = self.nodes.entry
-        if witness.mode == "sse" and length > len(self.data) and entry.peak - entry.file_backed > limit * 15 // 16:
-            return LAST_RESORT
         received = f"{length:,} of {len(self.data):,} bytes" + ("" if is_prefix else " that differ")
         return f"got {received} ({error or 'no error'})"
 

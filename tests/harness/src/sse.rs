@@ -75,6 +75,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Events<S> {
         }
     }
 
+    /// Whether the last chunk of the response has arrived.
+    pub fn has_ended(&self) -> bool {
+        self.ended
+    }
+
     /// Reads up to the first `control` event that matches.
     pub async fn until(&mut self, is: impl Fn(&Value) -> bool) -> Result<Read> {
         let mut data = Vec::new();

@@ -3,7 +3,6 @@
 //! A response has at most two large frames queued, and those are reserved. Without a reservation it continues in small
 //! frames, one at a time, so that stalled readers can slow a quick one but never stop it.
 
-use super::memory::Pressure;
 use super::outbox::Outbox;
 use crate::shared::Shared;
 use bytes::Bytes;
@@ -74,11 +73,6 @@ impl EventQueue {
     /// Whether the reader has recently kept a frame waiting.
     pub fn is_slow(&self) -> bool {
         self.slow_for.load(Relaxed) > 0
-    }
-
-    /// Whether the response must end after its current event, so that it need not be cut inside a later one.
-    pub fn must_end(&self) -> bool {
-        self.is_slow() && self.shared.has_pressure(Pressure::Critical)
     }
 
     /// Whether a frame of `bytes` could be reserved now. A slow reader leaves half of the memory to others.

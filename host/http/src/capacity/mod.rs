@@ -49,6 +49,8 @@ use tokio::sync::Semaphore;
 const CRITICAL_WRITE_TIMEOUT: Duration = Duration::from_millis(250);
 /// What the kernel and TLS typically hold for a client that does not read.
 pub const BLOCKED_BYTES: usize = 64 << 10;
+/// How far below the threshold that closing aims. At the threshold itself, any new request would cross it again.
+const HEADROOM: usize = 1 << 20;
 /// What a slow client's small frame and small TLS record take together, beyond [`ALLOWANCE`].
 const TLS_ALLOWANCE: usize = 3 << 10;
 
@@ -57,7 +59,7 @@ headwater_env::counters! {
     CapacityCounters, CapacityCounterSnapshot {
         /// Requests refused because there was no memory for their headers or their response.
         refused_requests,
-        /// Times that a slow client had to give up its memory. Its upload, response or connection ends, but an SSE reader only loses its read-ahead.
+        /// Times that a slow client had to give up its memory. Its upload, response or connection ends, or an SSE reader loses its read-ahead.
         reclaimed,
         /// Server-sent events that were made smaller because there was no memory for their data.
         shortened_events,
@@ -74,10 +76,8 @@ pub struct Capacity {
     /// The frames of SSE responses.
     events: Arc<Semaphore>,
     events_size: usize,
-    /// The connections without SSE whose clients are not reading.
+    /// The connections whose clients are not reading.
     pub blocked: Arc<SlowClients>,
-    /// Those with SSE. They are closed last, because the official client delivers a part of an event twice.
-    pub blocked_events: Arc<SlowClients>,
     /// The connections that may fill their TLS buffers. Unused without a limit.
     pub tls_buffers: Arc<TlsBuffers>,
     pub counters: CapacityCounters,
@@ -94,7 +94,6 @@ impl Capacity {
             events: Arc::new(Semaphore::new(events_size)),
             events_size,
             blocked: SlowClients::new(env),
-            blocked_events: SlowClients::new(env),
             tls_buffers: Arc::new(TlsBuffers::new(share.unwrap_or(0))),
             counters: CapacityCounters::default(),
         }
@@ -114,18 +113,10 @@ impl Shared {
         let mut reclaimed = capacity.uploads.reclaim();
         reclaimed += capacity.responses.as_ref().map_or(0, Share::reclaim);
 
-        let closed = close_blocked(&capacity.blocked, used, Pressure::Critical.threshold(limit));
-        let left = used.saturating_sub(closed * BLOCKED_BYTES as u64);
-        let last_resort = limit / 16 * 15;
-        reclaimed += closed + close_blocked(&capacity.blocked_events, left, last_resort);
+        let excess = used.saturating_sub(Pressure::Critical.threshold(limit)) as usize;
+        if excess > 0 {
+            reclaimed += capacity.blocked.evict(CRITICAL_WRITE_TIMEOUT, |_| excess + HEADROOM);
+        }
         add(&capacity.counters.reclaimed, reclaimed);
     }
-}
-
-/// Closes enough connections for the `used` bytes to fall to `threshold`. Returns how many.
-fn close_blocked(connections: &SlowClients, used: u64, threshold: u64) -> u64 {
-    if used <= threshold {
-        return 0;
-    }
-    connections.evict(CRITICAL_WRITE_TIMEOUT, |_| (used - threshold) as usize)
 }

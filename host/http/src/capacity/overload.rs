@@ -78,8 +78,6 @@ pub struct Admission {
 pub struct ClientConnection {
     pub remote: IpAddr,
     pub has_reader: AtomicBool,
-    /// Whether it has carried an SSE response, which a close could cut inside an event.
-    pub has_events: AtomicBool,
     /// Whether it was accepted into the room for writers.
     pub is_reserved: AtomicBool,
     reader_connections: Arc<AtomicU64>,
@@ -95,7 +93,6 @@ impl ClientConnection {
         ClientConnection {
             remote,
             has_reader: false.into(),
-            has_events: false.into(),
             is_reserved: false.into(),
             reader_connections: admission.reader_connections.clone(),
             close: CancellationToken::new(),

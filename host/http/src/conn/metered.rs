@@ -247,11 +247,9 @@ impl Metered {
 
             let capacity = &self.shared.capacity;
             let client = self.client.clone();
-            let has_events = client.has_events.load(Relaxed);
-            let connections = if has_events { &capacity.blocked_events } else { &capacity.blocked };
             let _abort_cause = Arc::new(());
             let cause = Arc::downgrade(&_abort_cause);
-            let _watch = connections.watch(BLOCKED_BYTES, move || client.socket.abort(cause));
+            let _watch = capacity.blocked.watch(BLOCKED_BYTES, move || client.socket.abort(cause));
             self.blocked = Some(Blocked { _watch, _abort_cause });
         }
         Poll::Pending

@@ -190,8 +190,6 @@ impl Frontend {
         if !is_sse {
             // A long-poll frees its place now, because the next one may follow the last byte at once.
             exchange.reader = None;
-        } else if let Some(connection) = &self.connection {
-            connection.has_events.store(true, Relaxed);
         }
         if is_read {
             self.close_if_needed(head, response, is_sse);

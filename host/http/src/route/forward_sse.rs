@@ -79,9 +79,6 @@ impl Forwarder {
         if !self.unsent.is_empty() {
             return Ok(Some(self.small_frame()));
         }
-        if self.queue.must_end() && !self.is_inside_event {
-            return self.end_early();
-        }
 
         let Some(mut input) = self.input.take().or_else(|| self.parked.take()?.take()) else {
             return self.end_early();

@@ -1,6 +1,6 @@
 //! What a client can conclude when a node ends its response or refuses its connection.
 
-use super::memory::set_resident;
+use super::memory::{set_resident, status};
 use super::slow_readers::{OWNER, RELAY, stall, start, start_with_data};
 use crate::harness::{BINARY, CLIENT_PORT, Cluster, Socket, sleep_ms, url};
 use crate::scenarios::scenario;
@@ -80,6 +80,12 @@ async fn ends_cleanly(reader: &mut Reader) -> Result<bool> {
     }
     ensure!(is_confirmed, "the last data has no offset");
     Ok(true)
+}
+
+/// Whether a response fails before the tail, and without its last chunk.
+async fn is_cut(reader: &mut Reader) -> bool {
+    let error = ends_cleanly(reader).await.err();
+    error.is_some() && !reader.has_ended()
 }
 
 #[test]
@@ -273,7 +279,7 @@ fn the_results_of_a_batch_have_a_length_if_the_connection_closes() {
 }
 
 #[test]
-fn a_full_node_cuts_other_responses_and_lets_sse_readers_finish_their_event() {
+fn a_full_node_cuts_every_stalled_response_with_an_error() {
     scenario(async |cluster| {
         start_with_data(cluster).await?;
         create_messages(cluster, OWNER, "/near").await?;
@@ -294,11 +300,36 @@ fn a_full_node_cuts_other_responses_and_lets_sse_readers_finish_their_event() {
         ensure!(catch_up.body(&head).await.is_err(), "the stalled read was not cut");
         for (target, mut reader) in readers {
             ensure!(reader.head.header("connection").is_none());
-            ensure!(ends_cleanly(&mut reader).await.context(target.to_owned())?, "{target} was not ended");
+            ensure!(is_cut(&mut reader).await, "{target} was not cut");
         }
 
         let mut quick = follow(cluster, OWNER, "/near?offset=-1&live=sse").await?;
         ensure!(!ends_cleanly(&mut quick).await?, "a quick reader was ended");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_node_just_above_its_threshold_recovers_from_stalled_sse_readers() {
+    const READERS: u64 = 200;
+    scenario(async |cluster| {
+        start_with_data(cluster).await?;
+        let mut stalled = Vec::new();
+        for _ in 0..READERS {
+            stalled.push(stall(cluster, OWNER, "/large?offset=-1&live=sse").await?);
+        }
+
+        // The threshold is at 112 MiB, and every 16 readers hold one.
+        let readers = || cluster.parts(OWNER).frontend.counters().live_readers;
+        let started = Instant::now();
+        loop {
+            set_resident(cluster, 116 - (READERS - readers()) / 16).await?;
+            if status(cluster, "PUT", "/new", 0).await? == 201 {
+                break;
+            }
+            ensure!(started.elapsed() < Duration::from_secs(10), "it still has {} readers", readers());
+        }
+        ensure!((1..READERS).contains(&readers()), "it has kept {} readers", readers());
         Ok(())
     });
 }

@@ -236,8 +236,8 @@ fn blocked_connections_are_closed_if_their_sockets_fill_the_container() {
         sleep_ms(5_000).await;
         ensure!(cluster.parts(OWNER).frontend.counters().live_readers == 2);
 
-        // An SSE response is cut only above 15/16 of the limit.
-        for (sockets, readers) in [(40, 2), (41, 1)] {
+        // The threshold is 7/8 of the limit.
+        for (sockets, readers) in [(32, 2), (33, 1)] {
             let statistics = format!("anon {}\nsock {}\n", 80 * MIB, sockets * MIB);
             let disk = &cluster.parts(OWNER).env.disk;
             disk.write_atomic(Path::new("/sys/fs/cgroup/memory.stat"), statistics.as_bytes())?;

@@ -129,11 +129,6 @@ impl Follower {
     async fn next(&mut self) -> Option<Result<Bytes, BoxError>> {
         while !self.over {
             self.queue.ready().await;
-            if self.queue.must_end() && !self.encoder.is_inside_event() {
-                count(&self.shared.counters.sent_away);
-                break;
-            }
-
             match self.next_frame().await {
                 Ok(frame) if frame.is_empty() => {}
                 Ok(frame) => return Some(Ok(self.queue.push(frame))),
@@ -196,7 +191,7 @@ impl Follower {
 
     /// Encodes as much of `unsent` as there is memory for, and removes that. `done` is the state after all of it.
     fn encode(&mut self, unsent: &mut Bytes, done: Option<State>) -> Bytes {
-        let is_short_of_memory = self.is_short_of_memory() || self.queue.must_end();
+        let is_short_of_memory = self.is_short_of_memory();
         let mut most = if self.queue.has_room(MAX_PIECE) { MAX_PIECE } else { SMALL_PIECE };
         loop {
             let mut piece = &unsent[..unsent.len().min(most)];
