@@ -18,9 +18,9 @@ headwater_env::counters! {
         quiet_connections,
         /// Connections closed by the write timeout.
         stuck_connections,
-        /// Requests rejected for having both a length and a transfer encoding.
+        /// Requests rejected for an ambiguous host or transfer encoding.
         ambiguous_heads,
-        /// Requests with malformed, ambiguous or oversized headers.
+        /// Requests with malformed or oversized headers.
         unreadable_heads,
         /// Requests from clients, including those that were redirected or forwarded.
         requests,

@@ -83,8 +83,10 @@ pub struct ClientConnection {
     reader_connections: Arc<AtomicU64>,
     /// Cancelled to close the connection once its requests are complete.
     pub close: CancellationToken,
-    /// HTTP/2 requests in flight. Counted only with a memory limit.
+    /// Requests in flight. Counted only with a memory limit.
     pub requests: AtomicUsize,
+    /// The HTTP/1 input that no request has taken. Counted only with a memory limit.
+    pub unparsed: AtomicUsize,
     pub socket: SocketState,
 }
 
@@ -97,6 +99,7 @@ impl ClientConnection {
             reader_connections: admission.reader_connections.clone(),
             close: CancellationToken::new(),
             requests: AtomicUsize::new(0),
+            unparsed: AtomicUsize::new(0),
             socket: SocketState::new(env),
         }
     }

@@ -27,7 +27,7 @@ const MAX_UNSTARTED: usize = 1_000;
 pub struct RequestCharge {
     base: Charge,
     large_head: Option<Charge>,
-    /// Set for HTTP/2.
+    /// `None` for another node.
     connection: Option<Arc<ClientConnection>>,
     is_unstarted: bool,
     /// Whether the request may run. A refusal takes memory too, until it is sent.
@@ -50,17 +50,21 @@ impl Shared {
         let large_head = (excess > 0).then(|| ledger.charge(Use::LargeHead, excess));
         let base = ledger.charge(Use::Request, REQUEST_BYTES);
 
-        let multiplexed = connection.filter(|_| request.version() >= Version::HTTP_2).cloned();
-        let earlier = multiplexed.as_ref().map_or(0, |connection| connection.requests.fetch_add(1, Relaxed));
-        if multiplexed.is_some() {
+        let mut earlier = 0;
+        if let Some(connection) = connection {
+            earlier = connection.requests.fetch_add(1, Relaxed);
+            connection.unparsed.store(0, Relaxed);
+        }
+        let is_unstarted = connection.is_some() && request.version() >= Version::HTTP_2;
+        if is_unstarted {
             ledger.unstarted.fetch_add(1, Relaxed);
         }
 
         let is_own_request = connection.is_some() && earlier < REQUESTS_PER_CONNECTION;
         let is_admitted = (large_head.is_none() || ledger.is_affordable(Use::LargeHead))
             && (is_own_request || self.has_memory_for_request());
-        let is_unstarted = multiplexed.is_some();
-        Some(Box::new(RequestCharge { base, large_head, connection: multiplexed, is_unstarted, is_admitted }))
+        let connection = connection.cloned();
+        Some(Box::new(RequestCharge { base, large_head, connection, is_unstarted, is_admitted }))
     }
 
     /// Live readers have their own admission, and must not use up what is guaranteed to writers.

@@ -15,7 +15,7 @@ pub struct HeadPrefix {
 impl HeadPrefix {
     #[cold]
     pub fn push(&mut self, input: &[u8]) {
-        if self.is_full() {
+        if self.wants_events.is_some() {
             return;
         }
 
@@ -28,14 +28,20 @@ impl HeadPrefix {
     }
 
     /// Whether further input makes no difference.
-    pub fn is_full(&self) -> bool {
-        self.wants_events.is_some()
+    pub fn is_complete(&self) -> bool {
+        self.wants_events.is_some() || ends_head(&self.bytes)
     }
 
     /// Any SSE read with a longer head counts, because its `Accept` may come later.
     pub fn is_event_source(&self) -> bool {
         self.wants_events.unwrap_or_else(|| parse(&self.bytes).is_some_and(|head| is_event_source(&head)))
     }
+}
+
+/// Whether `input` has the empty line that ends a head.
+pub fn ends_head(input: &[u8]) -> bool {
+    let mut lines = memchr::memchr_iter(b'\n', input).map(|end| &input[end + 1..]);
+    lines.any(|line| line.starts_with(b"\r\n") || line.starts_with(b"\n"))
 }
 
 /// The method, the target and `Accept`.

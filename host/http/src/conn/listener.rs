@@ -5,7 +5,6 @@
 
 use crate::capacity::overload::{ClientConnection, Limit};
 use crate::conn::connection::{self, Ended, Executor, Handlers, Timeouts};
-use crate::conn::framing::Guarded;
 use crate::conn::metered::Metered;
 use crate::conn::read_limit::ReadLimit;
 use crate::conn::unavailable::Unavailable;
@@ -124,7 +123,7 @@ async fn serve(
     let open = Gauge::new(&counters, |c| &c.connections);
     client.is_reserved.store(frontend.shared.crowded(&client).is_some(), Relaxed);
     let timeouts = Timeouts::of(settings.client_timeout);
-    let connection = guard(connection, &frontend.shared, &client);
+    let connection = meter(connection, &frontend.shared, &client);
 
     let https = frontend.shared.settings.https;
     let requests = |mut request: Request<Incoming>| {
@@ -154,17 +153,13 @@ async fn serve(
     }
 }
 
-/// Adds the framing guard and, with a memory limit, bounds and counts what the connection buffers.
-fn guard(
+/// With a memory limit, bounds and counts what the connection buffers.
+fn meter(
     mut connection: Box<dyn Connection>,
     shared: &Arc<Shared>,
     client: &Arc<ClientConnection>,
 ) -> Box<dyn Connection> {
-    let counters = shared.counters.clone();
-    let rejected = move || count(&counters.ambiguous_heads);
-    let Some(share) = shared.settings.memory.connections else {
-        return Box::new(Guarded::new(connection, rejected));
-    };
+    let Some(share) = shared.settings.memory.connections else { return connection };
 
     if shared.settings.https {
         let buffers = shared.capacity.tls_buffers.clone();
@@ -172,8 +167,7 @@ fn guard(
     }
 
     let limited = ReadLimit { inner: connection, share, counters: shared.counters.clone() };
-    let guarded = Guarded::new(Box::new(limited), rejected);
-    Box::new(Metered::new(guarded, shared.clone(), client.clone()))
+    Box::new(Metered::new(limited, shared.clone(), client.clone()))
 }
 
 /// Responds 503 on a connection and closes it.

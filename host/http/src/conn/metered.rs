@@ -2,17 +2,18 @@
 //!
 //! It also knows whether the client is reading, and can abort the connection if it is not.
 
-use super::framing::Guarded;
-use super::head_prefix::HeadPrefix;
+use super::head_prefix::{HeadPrefix, ends_head};
 use super::header_block::HeaderBlocks;
+use super::read_limit::ReadLimit;
 use super::rejection;
+use super::socket::PREFACE;
 use crate::capacity::memory::Pressure;
 use crate::capacity::overload::ClientConnection;
 use crate::capacity::{ALLOWANCE, BLOCKED_BYTES, Charge, Use, Watch};
 use crate::handlers::live;
 use crate::shared::Shared;
 use futures_util::task::AtomicWaker;
-use headwater_env::{Clock, Env, count};
+use headwater_env::{Clock, Connection, Env, count};
 use http::Method;
 use parking_lot::Mutex;
 use std::io;
@@ -71,14 +72,14 @@ impl SocketState {
 
 /// A client's connection, with the charges for its buffers.
 pub struct Metered {
-    inner: Guarded,
+    inner: ReadLimit<Box<dyn Connection>>,
     shared: Arc<Shared>,
     client: Arc<ClientConnection>,
     buffers: Charge,
     /// HTTP/1 keeps the buffer of its longest head. HTTP/2 frees a header block when it ends.
     head: Option<Charge>,
-    /// The bytes received, until they turn out to be HTTP/2.
-    received: usize,
+    /// What must follow for the connection to be HTTP/2. `None` once the version is known.
+    preface: Option<&'static [u8]>,
     http2: Option<Http2>,
     /// Set while a write is pending.
     blocked: Option<Blocked>,
@@ -93,7 +94,7 @@ enum Admission {
     /// There is no memory for the request, whose head is read only to choose the response.
     Refusing,
     /// hyper has given up the connection, whose further input is only discarded.
-    Refused,
+    Ended,
 }
 
 /// A write that is pending.
@@ -111,7 +112,11 @@ struct Http2 {
 }
 
 impl Metered {
-    pub fn new(inner: Guarded, shared: Arc<Shared>, client: Arc<ClientConnection>) -> Metered {
+    pub fn new(
+        inner: ReadLimit<Box<dyn Connection>>,
+        shared: Arc<Shared>,
+        client: Arc<ClientConnection>,
+    ) -> Metered {
         let buffers = shared.capacity.ledger.charge(Use::Connection, SILENT_BYTES);
         Metered {
             inner,
@@ -119,7 +124,7 @@ impl Metered {
             client,
             buffers,
             head: None,
-            received: 0,
+            preface: Some(PREFACE),
             http2: None,
             blocked: None,
             prefix: None,
@@ -145,15 +150,20 @@ impl Metered {
         Poll::Ready(())
     }
 
+    /// Finds out whether the connection is HTTP/2.
+    fn follow_preface(&mut self, input: &[u8]) {
+        let Some(rest) = self.preface.take() else { return };
+        if input.starts_with(rest) {
+            let blocks = HeaderBlocks::after(PREFACE.len() - rest.len());
+            self.http2 = Some(Http2 { blocks, input_in_turn: 0, is_paused: false });
+        } else {
+            self.preface = rest.strip_prefix(input);
+        }
+    }
+
     /// Charges for new input. Returns false if there is no memory for it.
     #[inline(never)]
     fn charge(&mut self, input: &[u8]) -> bool {
-        if self.http2.is_none() && self.inner.is_http2() {
-            let blocks = HeaderBlocks::after(self.received);
-            self.http2 = Some(Http2 { blocks, input_in_turn: 0, is_paused: false });
-        }
-        self.received = self.received.saturating_add(input.len());
-
         let buffers = if self.http2.is_some() { HTTP2_BYTES } else { HTTP1_BYTES };
         if self.buffers.bytes() < buffers {
             self.buffers.raise(buffers);
@@ -162,7 +172,7 @@ impl Metered {
             }
         }
 
-        let Some(http2) = &mut self.http2 else { return self.charge_http1_head() };
+        let Some(http2) = &mut self.http2 else { return true };
         http2.input_in_turn += input.len();
         http2.blocks.follow(input);
         if !http2.blocks.is_open() {
@@ -174,8 +184,15 @@ impl Metered {
         true
     }
 
+    /// Called before a read. If hyper wants more input and has found no request so far, it holds a part of a head.
+    /// The input of a single read is left to [`ReadLimit`].
     fn charge_http1_head(&mut self) -> bool {
-        let excess = self.inner.longest_head().saturating_sub(ALLOWANCE);
+        let length = self.client.unparsed.load(Relaxed);
+        if length == 0 {
+            self.prefix = None;
+        }
+
+        let excess = length.saturating_sub(ALLOWANCE);
         if excess <= self.head.as_ref().map_or(0, Charge::bytes) {
             return true;
         }
@@ -187,12 +204,18 @@ impl Metered {
     /// Returns whether hyper may see new input.
     #[inline]
     fn admit(&mut self, input: &[u8]) -> bool {
+        self.follow_preface(input);
         if self.admission == Admission::Admitted && !self.charge(input) {
             self.admission = Admission::Refusing;
         }
 
         let is_refusing = self.admission == Admission::Refusing;
-        if is_refusing || self.inner.is_inside_head() {
+        let may_be_head = self.http2.is_none() && self.client.requests.load(Relaxed) == 0;
+        if may_be_head {
+            self.client.unparsed.fetch_add(input.len(), Relaxed);
+        }
+
+        if may_be_head && (is_refusing || !ends_head(input)) {
             self.prefix.get_or_insert_default().push(input);
         } else {
             self.prefix = None;
@@ -203,12 +226,12 @@ impl Metered {
     /// Returns the error that closes the connection. An HTTP/1 client that is waiting for a response gets one first.
     #[cold]
     fn refuse(&mut self, context: &mut Context<'_>) -> io::Error {
-        self.admission = Admission::Refused;
+        self.admission = Admission::Ended;
         self.head = None;
 
         let is_event_source = self.prefix.take().is_some_and(|prefix| prefix.is_event_source());
         let problem = self.shared.refuse_request();
-        if !self.inner.is_http2() && self.blocked.is_none() {
+        if self.http2.is_none() && self.blocked.is_none() {
             let response = if is_event_source {
                 count(&self.shared.counters.put_off);
                 live::reconnect(self.shared.retry())
@@ -273,6 +296,8 @@ impl AsyncRead for Metered {
     ) -> Poll<io::Result<()>> {
         if self.http2.is_some() {
             ready!(self.poll_turn(context));
+        } else if self.admission == Admission::Admitted && !self.charge_http1_head() {
+            return Poll::Ready(Err(self.refuse(context)));
         }
 
         let before = buffer.filled().len();
@@ -285,12 +310,12 @@ impl AsyncRead for Metered {
             }
 
             let input = &buffer.filled()[before..];
-            if input.is_empty() || self.admission == Admission::Refused || self.admit(input) {
+            if input.is_empty() || self.admission == Admission::Ended || self.admit(input) {
                 return Poll::Ready(Ok(()));
             }
 
             buffer.set_filled(before);
-            if !self.inner.is_inside_head() || self.prefix.as_deref().is_some_and(HeadPrefix::is_full) {
+            if self.prefix.as_deref().is_none_or(HeadPrefix::is_complete) {
                 return Poll::Ready(Err(self.refuse(context)));
             }
         }
@@ -327,6 +352,7 @@ impl AsyncWrite for Metered {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.admission = Admission::Ended;
         Pin::new(&mut self.inner).poll_shutdown(context)
     }
 }

@@ -1,4 +1,4 @@
-//! Connections: accepting, timeouts and HTTP framing.
+//! Connections: accepting, timeouts and the memory of their buffers.
 //!
 //! Start at `listener`, which accepts a connection and passes it to `connection`.
 
@@ -6,7 +6,6 @@ mod activity;
 pub mod chunked;
 pub mod connection;
 pub mod executor;
-pub mod framing;
 mod head_prefix;
 mod header_block;
 pub mod listener;

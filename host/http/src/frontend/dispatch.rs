@@ -10,7 +10,7 @@ use crate::observation::{Observation, RequestKind};
 use crate::request::{Sender, check_target, parse_head, spelling};
 use crate::route::{PolicyInput, Resends, Router};
 use crate::{cors, response};
-use headwater_env::boxed;
+use headwater_env::{boxed, count};
 use headwater_metadata::canonical_name;
 use headwater_metadata::version::V20;
 use headwater_node_auth::Permission;
@@ -29,7 +29,7 @@ impl Frontend {
         observation: &mut Observation,
     ) -> Result<Response<Body>, Problem> {
         if sender == Sender::Client {
-            headers::check_framing(head)?;
+            headers::check_framing(head).inspect_err(|_| count(&self.shared.counters.ambiguous_heads))?;
             cors::check_loopback(&self.shared.settings, head)?;
         }
         if head.method == Method::OPTIONS {

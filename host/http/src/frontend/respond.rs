@@ -119,6 +119,7 @@ impl Frontend {
             *response.body_mut() = Body::Empty;
         }
         self.hold_until_sent(&mut response, &mut exchange, charge, is_embedded);
+        exchange.drain_in_background(self.connection.as_ref());
         response
     }
 

@@ -1,7 +1,6 @@
-//! Sends raw bytes through the framing guard, hyper and the request parsers.
+//! Sends raw bytes through hyper and the request parsers.
 
 use crate::body::Body;
-use crate::conn::framing::Guarded;
 use crate::error::Problem;
 use crate::etag;
 use crate::handlers::subscriptions::body;
@@ -27,11 +26,10 @@ pub fn check(input: &[u8]) {
 async fn exchange(input: &[u8]) {
     let (mut client, server) = tokio::io::duplex(64 << 10);
     let served = tokio::spawn(async move {
-        let guarded = Guarded::new(Box::new(server), || ());
         let mut connection = hyper::server::conn::http1::Builder::new();
         // Respond to the last request even though the client has closed its side.
         connection.half_close(true);
-        connection.serve_connection(TokioIo::new(guarded), service_fn(serve)).await.is_ok()
+        connection.serve_connection(TokioIo::new(server), service_fn(serve)).await.is_ok()
     });
     client.write_all(input).await.unwrap();
     client.shutdown().await.unwrap();

@@ -13,6 +13,7 @@ pub use keep_alive::KeepAlive;
 use crate::access::Credential;
 use crate::body::{Body, BoxError};
 use crate::capacity::memory::Pressure;
+use crate::capacity::overload::ClientConnection;
 use crate::capacity::{Charge, PEER_WINDOW, Reservation, Use};
 use crate::error::Problem;
 use crate::exchange::Exchange;
@@ -33,6 +34,7 @@ use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::body::Incoming;
 use receive::{FIRST_RESERVATION, Received, Receiver, UNRESERVED};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// Why a request body could not be read.
@@ -322,8 +324,26 @@ impl Exchange {
         }
         if let State::Wire(incoming) = std::mem::replace(&mut self.upload.state, State::Gone) {
             self.upload.unread = None;
-            drain(incoming, &self.shared, self.credential.as_ref()).await;
+            drain(incoming, &self.shared, self.credential.as_ref(), None).await;
         }
+    }
+
+    /// Gives up the body, and drains what is still unread while the response is sent on `connection`.
+    pub fn drain_in_background(&mut self, connection: Option<&Arc<ClientConnection>>) {
+        if let State::Received(bytes) = &self.upload.state {
+            charge(&self.shared, self.credential.as_ref(), bytes.len());
+        }
+        let State::Wire(incoming) = std::mem::replace(&mut self.upload.state, State::Gone) else { return };
+        if incoming.is_end_stream() || self.upload.held_back {
+            return;
+        }
+
+        let shared = self.shared.clone();
+        let credential = self.credential.take();
+        let connection = connection.cloned();
+        tokio::spawn(
+            async move { drain(incoming, &shared, credential.as_ref(), connection.as_deref()).await },
+        );
     }
 
     /// Returns the body for forwarding, and whether it is delayed. Only a buffered body is also kept.
@@ -385,15 +405,7 @@ fn already_streamed() -> UploadError {
 
 impl Drop for Exchange {
     fn drop(&mut self) {
-        if let State::Received(bytes) = &self.upload.state {
-            charge(&self.shared, self.credential.as_ref(), bytes.len());
-        }
-        let State::Wire(incoming) = std::mem::replace(&mut self.upload.state, State::Gone) else { return };
-        if !incoming.is_end_stream() && !self.upload.held_back {
-            let shared = self.shared.clone();
-            let credential = self.credential.take();
-            tokio::spawn(async move { drain(incoming, &shared, credential.as_ref()).await });
-        }
+        self.drain_in_background(None);
     }
 }
 
@@ -412,10 +424,20 @@ fn charge(shared: &Shared, credential: Option<&Credential>, bytes: usize) {
 }
 
 /// Discards the body. Beyond the limits the connection is closed.
-async fn drain(mut incoming: Incoming, shared: &Shared, credential: Option<&Credential>) {
+async fn drain(
+    mut incoming: Incoming,
+    shared: &Shared,
+    credential: Option<&Credential>,
+    connection: Option<&ClientConnection>,
+) {
     let mut left = DRAIN_BYTES;
     let all = async {
         while let Some(Ok(frame)) = incoming.frame().await {
+            // The request may have ended, and these bytes must not count as the next head.
+            if let Some(connection) = connection {
+                connection.unparsed.store(0, Relaxed);
+            }
+
             let length = frame.data_ref().map_or(0, Bytes::len);
             charge(shared, credential, length);
             match left.checked_sub(length) {

@@ -119,6 +119,19 @@ fn long_heads_beyond_their_memory_get_503_before_they_are_complete() {
         ensure!(head.status == 503 && head.header("retry-after").is_some(), "{head:?}");
         assert_eq!(status(cluster, "POST", "/a", 1).await?, 204);
 
+        // A body is no head, whether it is stored, or drained after its response.
+        let mut socket = cluster.socket(1, CLIENT_PORT).await?;
+        for (path, expected) in [("/a", 204), ("/missing", 404), ("/a", 204)] {
+            socket.send(request("POST", path, &[BINARY], &vec![0; MIB])).await?;
+            let head = socket.head().await?;
+            assert_eq!(head.status, expected);
+            socket.body(&head).await?;
+        }
+
+        // A later head of a connection counts like its first.
+        socket.send(&partial).await?;
+        assert_eq!(socket.head().await?.status, 503);
+
         drop(stalled);
         sleep_ms(200).await;
         let mut socket = cluster.socket(1, CLIENT_PORT).await?;

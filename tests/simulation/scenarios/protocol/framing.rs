@@ -7,35 +7,32 @@ use anyhow::ensure;
 
 const NAME: &str = "/framing/ambiguous";
 
-/// RFC 9112, 6.3: the request is rejected and the connection closed, whichever header comes first. The bytes
-/// that follow are not parsed as a request.
+/// RFC 9112, 6.1: the length is ignored and the connection closed, whichever header comes first. The bytes that
+/// follow are not parsed as a request.
 #[test]
-fn content_length_with_transfer_encoding_is_rejected() {
+fn nothing_is_served_after_content_length_with_transfer_encoding() {
     scenario(async |cluster| {
         start(cluster, 3).await?;
-        let client = cluster.client();
         let node = 1;
-        client.create(url(node, NAME)).await?;
-        let before = cluster.api(node).metric("headwater_http_ambiguous_heads_total").await?;
-        let length = "Content-Length: 6";
+        cluster.open_stream_on(node, NAME).await?;
+
+        let head = format!("POST {NAME} HTTP/1.1\r\nHost: a\r\nContent-Type: application/octet-stream\r\n");
+        let chunks = "1\r\na\r\n0\r\n\r\n";
+        let hidden = format!("{head}Content-Length: 1\r\n\r\n!");
         let chunked = "Transfer-Encoding: chunked";
-        for (first, second) in [(length, chunked), (chunked, length)] {
-            let mut raw = cluster.socket(node, CLIENT_PORT).await?;
-            let head =
-                format!("POST {NAME} HTTP/1.1\r\nHost: a\r\nContent-Type: application/octet-stream\r\n");
-            raw.send(format!("{head}{first}\r\n{second}\r\n\r\n0\r\n\r\n")).await?;
-            raw.send(format!("GET {NAME} HTTP/1.1\r\nHost: a\r\n\r\n")).await?;
-            let response = raw.head().await?;
-            ensure!(response.status == 400, "{first} before {second}: {}", response.status);
-            ensure!(raw.closes().await, "the connection stays open");
-            let after = String::from_utf8_lossy(raw.unread()).into_owned();
-            ensure!(!after.contains("HTTP/1.1"), "the bytes that followed got a response: {after}");
+        for length in [3, chunks.len() + hidden.len()] {
+            let length = format!("Content-Length: {length}");
+            for (first, second) in [(&*length, chunked), (chunked, &*length)] {
+                let mut raw = cluster.socket(node, CLIENT_PORT).await?;
+                raw.send(format!("{head}{first}\r\n{second}\r\n\r\n{chunks}{hidden}")).await?;
+                let response = raw.head().await?;
+                ensure!(response.status == 204, "{first} before {second}: {response:?}");
+                ensure!(response.header("connection") == Some("close"), "{response:?}");
+                ensure!(raw.closes().await, "the connection stays open");
+                ensure!(raw.unread().is_empty(), "the bytes that followed got a response");
+            }
         }
-        let after = cluster.api(node).metric("headwater_http_ambiguous_heads_total").await?;
-        ensure!(after >= before + 2.0, "counted {before}, then {after}");
-        let read = client.read_all(&url(node, NAME)).await?;
-        ensure!(read.is_empty(), "something was appended: {read:?}");
-        Ok(())
+        cluster.expect_content(NAME, "first,aaaa").await
     });
 }
 
@@ -97,6 +94,7 @@ fn ambiguous_heads_are_rejected() {
                 ensure!(response.status == status, "{what} at node {node}: {response:?}");
             }
         }
+        ensure!(cluster.api(1).metric("headwater_http_ambiguous_heads_total").await? == 5.0);
         cluster.expect_content(stream, "").await
     });
 }
