@@ -7,14 +7,14 @@ from collections.abc import Callable
 from contextlib import closing
 
 from background import Background, background
-from behaviours import Turn, run_client, stalled
+from behaviours import Turn, quick, run_client, stalled
 from caller import Caller
 from follower import Follower
 from http1 import Http1Pool
 from kinds import NDJSON, SMALL
 from namespace import send_queues
 from nodes import Nodes
-from payloads import BINARY, TEXT, letters
+from payloads import BINARY, JSON, TEXT, letters
 from testkit.producer import Producer
 from testkit.waiting import Failure
 from trial import Hold, Load
@@ -211,6 +211,38 @@ class PushedAppends(BusyStream):
         await run_client(pool, client, lambda _: request, stalled, self.tally)
 
 
+class LargeHistories(Load):
+    """EventSources ask another node for the last messages of a stream, which are large. Half of them stall."""
+
+    is_forwarded = True
+    readers = 500
+    messages = 3
+    size = 1_500_000
+
+    async def prepare(self, nodes: Nodes) -> None:
+        producer = await asyncio.to_thread(Producer, nodes.caller(), "/history", JSON)
+        for _ in range(self.messages + 1):
+            await asyncio.to_thread(producer.append, b'"' + letters(self.size) + b'"')
+
+    async def run(self, nodes: Nodes, hold: Hold) -> None:
+        target = f"/history?offset=-1&tail={self.messages}&live=sse"
+        request = Request("GET", target, (("accept", "text/event-stream"),))
+        self.tally.offered += self.readers * self.messages * self.size
+
+        with Dialer(nodes.entry.port) as dialer:
+            async with background() as tasks:
+                pool = Http1Pool(dialer)
+                for client in range(self.readers):
+                    behaviour = stalled if client % 2 else quick
+                    tasks.start(run_client(pool, client, lambda _: request, behaviour, self.tally))
+                await hold()
+
+        relayed = await asyncio.to_thread(nodes.entry.metric, "headwater_http_sse_streams_total")
+        self.notes.append(f"the forwarder relayed {relayed:.0f} reads")
+        if not relayed:
+            self.failures.append("no read was relayed")
+
+
 class AbandonedBatches(Load):
     """A small batch starts many entries, whose memory must stay reserved after their client has left."""
 
@@ -270,6 +302,7 @@ class AbandonedBatches(Load):
 NAMED: dict[str, Callable[[], Load]] = {
     "slow-sse-readers": SlowSseReaders,
     "slow-binary-sse-readers": SlowBinarySseReaders,
+    "large-histories": LargeHistories,
     "abandoned-batches": AbandonedBatches,
     "unsent-bytes": UnsentBytes,
     "pushed-appends": PushedAppends,

@@ -94,6 +94,10 @@ impl Problem {
         self
     }
 
+    pub(crate) fn status(&self) -> StatusCode {
+        self.status
+    }
+
     /// A retryable 503.
     pub fn unavailable(detail: impl Into<Cow<'static, str>>, retry_after: Duration) -> Problem {
         let seconds = retry_after.as_secs() + u64::from(retry_after.subsec_nanos() > 0);

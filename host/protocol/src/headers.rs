@@ -75,6 +75,8 @@ pub mod names {
     pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
     /// Milliseconds until the deadline of a forwarded request.
     pub const TIME_LEFT: HeaderName = HeaderName::from_static("headwater-time-left");
+    /// Asks a stream's owner only where the history of an SSE read begins. Release 0.1.7 also sends the events.
+    pub const START_ONLY: HeaderName = HeaderName::from_static("headwater-start-only");
     /// Retention by age, in seconds.
     pub const RETAIN_AGE: HeaderName = HeaderName::from_static("headwater-retain-age");
     /// Retention by size, in bytes.

@@ -9,7 +9,7 @@ mod response;
 
 pub use credential::Credential;
 pub use refusal::{record_denial, record_refused_worker};
-pub use response::{pace_uncompressed, protect};
+pub use response::{completes_events, pace_uncompressed, protect};
 
 use crate::body::Body;
 use crate::error::Problem;

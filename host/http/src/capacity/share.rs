@@ -115,9 +115,9 @@ impl<T: Send + 'static> Parked<T> {
         Some(Parked { slot, _watch })
     }
 
-    /// Returns the value, unless its memory was reclaimed.
-    pub fn take(self) -> Option<T> {
-        self.slot.lock().take().map(|(value, _)| value)
+    /// Returns the value with its reservation, unless that was reclaimed.
+    pub fn take(self) -> Option<(T, Option<Reservation>)> {
+        self.slot.lock().take()
     }
 }
 
@@ -138,7 +138,8 @@ mod tests {
         assert!(share.try_reserve(30, 30).is_none());
         assert_eq!(share.reclaim(), 3);
         assert_eq!(share.available(), 50);
-        assert_eq!(Vec::from_iter(parked.into_iter().filter_map(Parked::take)), [3, 4, 5, 6, 7]);
+        let kept = parked.into_iter().filter_map(Parked::take).map(|(number, _)| number);
+        assert_eq!(Vec::from_iter(kept), [3, 4, 5, 6, 7]);
         assert_eq!(share.available(), 100);
     }
 }

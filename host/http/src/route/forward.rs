@@ -4,12 +4,10 @@
 //! this node makes another attempt.
 
 use super::client_address::CLIENT;
-use super::forward_sse;
 use crate::body::Body;
 use crate::channel;
 use crate::error::Problem;
 use crate::exchange::Exchange;
-use crate::response;
 use crate::shared::Shared;
 use crate::upload::KeepAlive;
 use headwater_env::boxed;
@@ -84,13 +82,7 @@ async fn send_alone(
         request.headers_mut().insert(header::EXPECT, HeaderValue::from_static("100-continue"));
     }
 
-    let response = shared.peers.forward(node, request).await?;
-    let kind = response.headers().get(header::CONTENT_TYPE);
-    let events = crate::request::wants_events(head) && kind == Some(&response::EVENT_STREAM);
-    let mut response = response.map(|body| match events {
-        true => forward_sse::events(body, shared.clone(), exchange.reader.as_deref()),
-        false => Body::Stream(body),
-    });
+    let mut response = shared.peers.forward(node, request).await?.map(Body::Stream);
     *response.version_mut() = http::Version::HTTP_11;
     Ok(response)
 }

@@ -3,6 +3,7 @@
 use super::validate::Route;
 use super::{Router, Setback, forward, redirect};
 use crate::body::Body;
+use crate::conn::chunked;
 use crate::counters::Gauge;
 use crate::error::{OWNER_UNREACHABLE, Problem, RETRY_AFTER};
 use crate::etag;
@@ -17,8 +18,9 @@ use headwater_metadata::version::{V15, V16, V19, V20};
 use headwater_metadata::{Effective, NodeId, StreamEpoch, StreamId, View};
 use headwater_node_protocol::headers;
 use headwater_node_protocol::limits::REQUEST_TIMEOUT;
+use headwater_node_protocol::query::Live;
 use headwater_policy::{Action, Decision, Operation, RequestSource};
-use http::{HeaderMap, Response, header};
+use http::{HeaderMap, Response, StatusCode, header, request};
 use std::time::Duration;
 
 /// Nothing is forwarded to an owner that has been unreachable for this long.
@@ -68,7 +70,7 @@ impl Router<'_> {
 
             let mut response = match is_live {
                 true => boxed(|| self.forward_live(stream, owner)).await?,
-                false => self.forward(owner).await?,
+                false => self.forward(self.head, owner).await?,
             };
             if !is_live && response.status().is_success() {
                 self.count_sent(stream, owner, length);
@@ -165,7 +167,11 @@ impl Router<'_> {
         }
     }
 
-    async fn forward(&mut self, owner: NodeId) -> Result<Response<Body>, Problem> {
+    pub(super) async fn forward(
+        &mut self,
+        head: &request::Parts,
+        owner: NodeId,
+    ) -> Result<Response<Body>, Problem> {
         // Connections to such a node are closed, which would leave the outcome of an append unknown.
         let session = self.shared.log.view().session_of(owner);
         let outage = session.and_then(|session| self.shared.log.unreachable_for(session));
@@ -178,7 +184,7 @@ impl Router<'_> {
         // The owner applies the policy again. Version 14 has no policy that needs the address.
         let client = self.input.client().filter(|_| self.shared.log.view().version() >= V15);
         let span = self.observation.span.as_deref();
-        forward::forward(self.shared, owner, self.head, self.exchange, self.id, client, span).await
+        forward::forward(self.shared, owner, head, self.exchange, self.id, client, span).await
     }
 
     async fn forward_live(
@@ -194,7 +200,14 @@ impl Router<'_> {
             self.count_sent(stream, owner, 0);
             // Counts a long-poll. An SSE response counts itself from its headers on.
             let _waiting = Gauge::new(&self.shared.counters, |c| &c.live_readers);
-            self.forward(owner).await
+            let mut response = self.forward(self.head, owner).await?;
+
+            let is_sse = self.request.query.live == Live::Sse && response.status() == StatusCode::OK;
+            if is_sse && !chunked::has_length(&response) {
+                let events = std::mem::replace(response.body_mut(), Body::Empty);
+                *response.body_mut() = self.pass_on(events)?;
+            }
+            Ok(response)
         };
 
         tokio::select! {

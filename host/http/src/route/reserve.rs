@@ -17,7 +17,7 @@ impl Router<'_> {
             return None;
         }
         let response = outcome.as_ref().ok().filter(|response| response.status() == StatusCode::OK)?;
-        // An SSE response reserves each of its frames. A stream can have the same content type.
+        // An SSE response has its own reservations. A stream can have the same content type.
         if self.request.query.live == Live::Sse
             && response.headers().get(header::CONTENT_TYPE) == Some(&EVENT_STREAM)
         {

@@ -285,10 +285,10 @@ fn a_full_node_cuts_every_stalled_response_with_an_error() {
         create_messages(cluster, OWNER, "/near").await?;
         create_messages(cluster, RELAY, "/far").await?;
 
-        let forwarded = format!("/far?offset=-1&tail={MESSAGES}&live=sse");
+        let history = format!("/far?offset=-1&tail={MESSAGES}&live=sse");
         let mut readers = Vec::new();
         for target in
-            ["/large?offset=-1&live=sse", "/near?offset=-1&live=sse", "/far?offset=-1&live=sse", &forwarded]
+            ["/large?offset=-1&live=sse", "/near?offset=-1&live=sse", "/far?offset=-1&live=sse", &history]
         {
             readers.push((target, follow(cluster, OWNER, target).await?));
         }
@@ -335,7 +335,7 @@ fn a_node_just_above_its_threshold_recovers_from_stalled_sse_readers() {
 }
 
 #[test]
-fn a_forwarded_sse_response_that_loses_its_memory_finishes_its_event() {
+fn a_history_read_through_another_node_continues_when_it_loses_its_memory() {
     scenario(async |cluster| {
         start(cluster).await?;
         // Each line break becomes seven bytes, so that an event is much larger than a piece of the stream.
@@ -343,17 +343,15 @@ fn a_forwarded_sse_response_that_loses_its_memory_finishes_its_event() {
 
         // More than the share for responses holds.
         let mut readers = Vec::new();
-        for _ in 0..8 {
+        for _ in 0..16 {
             readers.push(follow(cluster, RELAY, "/lines?offset=-1&tail=400000&live=sse").await?);
         }
         sleep_ms(5_000).await;
         ensure!(cluster.parts(RELAY).frontend.capacity_counters().reclaimed > 0);
 
-        let mut ended = 0;
-        for reader in &mut readers {
-            ended += usize::from(ends_cleanly(reader).await?);
+        for reader in readers.iter_mut().step_by(5) {
+            ensure!(reader.up_to_date().await?.data.concat() == "a\n".repeat(400_000));
         }
-        ensure!(ended > 1, "{ended} responses have ended");
         Ok(())
     });
 }

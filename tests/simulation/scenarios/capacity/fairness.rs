@@ -120,7 +120,7 @@ fn live_readers(cluster: &Cluster, node: u64) -> u64 {
 fn a_token_that_holds_all_live_readers_yields_its_excess() {
     scenario(async |cluster| {
         start_with_tokens(cluster, None).await?;
-        // The reads are served, relayed and forwarded.
+        // The reads are served, relayed, and relayed from a start that the owner finds.
         for (node, target) in [(OWNER, SSE), (ENTRY, SSE), (ENTRY, "/s?offset=-1&tail=1&live=sse")] {
             let (first, second) =
                 (Tenant::new(cluster, "/", None).await?, Tenant::new(cluster, "/", None).await?);

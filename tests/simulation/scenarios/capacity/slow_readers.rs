@@ -192,7 +192,7 @@ fn a_stalled_http2_response_loses_its_stream_and_not_its_connection() {
 }
 
 #[test]
-fn a_forwarded_sse_response_without_memory_ends_after_an_event() {
+fn a_history_read_through_another_node_needs_no_memory_for_responses() {
     scenario(async |cluster| {
         start_with_data(cluster).await?;
         cluster.client().put(url(OWNER, "/chat")).content_type(JSON).create().await?;
@@ -209,11 +209,10 @@ fn a_forwarded_sse_response_without_memory_ends_after_an_event() {
         let _stalled = try_join_all((0..7).map(|_| stall(cluster, RELAY, "/large?offset=-1"))).await?;
         let target = "/chat?offset=-1&tail=1&live=sse";
         let mut events = Events::over(cluster.socket(RELAY, CLIENT_PORT).await?, target).await?;
-        while events.next().await?.is_some() {}
+        ensure!(events.up_to_date().await?.data == ["[2]"]);
 
-        sleep_ms(4_000).await;
-        let mut events = Events::over(cluster.socket(RELAY, CLIENT_PORT).await?, target).await?;
-        ensure!(events.up_to_date().await?.data.concat().contains('2'));
+        cluster.client().post(url(OWNER, "/chat")).content_type(JSON).body("3").send().await?.expect(204)?;
+        ensure!(events.up_to_date().await?.data == ["[3]"]);
         Ok(())
     });
 }

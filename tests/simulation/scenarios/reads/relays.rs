@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
 use headwater_harness::Response;
 use headwater_harness::raw::request;
+use headwater_harness::sse::Events;
 use headwater_node::config::Routing;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -186,6 +187,23 @@ fn readers_stay_connected_while_the_stream_moves_or_its_owner_fails() {
         })?;
         ensure!(polled.text() == "killed", "{}", polled.describe());
         Ok(())
+    });
+}
+
+#[test]
+fn a_reader_of_history_is_relayed_and_outlives_the_owner() {
+    scenario(async |cluster| {
+        start(cluster).await?;
+        cluster.append(1, "/a", "\nearlier\nlast\n").await;
+
+        let socket = cluster.socket(3, CLIENT_PORT).await?;
+        let mut reader = Events::over(socket, "/a?offset=-1&tail=1&live=sse").await?;
+        assert_eq!(reader.up_to_date().await?.data, ["last\n"]);
+        ensure!(cluster.parts(1).frontend.counters().sse_streams == 0, "the owner has sent events");
+
+        cluster.kill(1);
+        until(|| cluster.owner(3, "/a").is_some_and(|owner| owner != 1)).await;
+        deliver(cluster, &mut [reader], "killed").await
     });
 }
 
@@ -375,6 +393,25 @@ fn before_version_16_each_reader_is_forwarded_and_ends_with_its_owner() {
         cluster.kill(1);
         ensure!(reader.next().await?.is_none());
         ensure!(cluster.parts(3).frontend.counters().mended == 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_forwarded_reader_gets_an_error_if_its_owner_fails_inside_an_event() {
+    scenario(async |cluster| {
+        cluster.fail_point(1, "raft.bootstrap.v14", "error");
+        start(cluster).await?;
+        let message = format!("\"{}\"", "m".repeat(8 << 20));
+        let create = cluster.client().put(url(1, "/json")).content_type("application/json");
+        create.body(message).create().await?;
+        cluster.move_stream("/json", 1).await?;
+
+        let socket = cluster.socket(3, CLIENT_PORT).await?;
+        let mut reader = Events::over(socket, "/json?offset=-1&live=sse").await?;
+        sleep_ms(1_000).await;
+        cluster.kill(1);
+        ensure!(reader.next().await.is_err() && !reader.has_ended(), "the cut looks like an end");
         Ok(())
     });
 }

@@ -24,7 +24,7 @@ use headwater_node_protocol::limits::{READ, REQUEST_TIMEOUT};
 use headwater_node_protocol::query::{Live, Query};
 use headwater_node_protocol::sse::Encoding;
 use headwater_node_stream::{Read, ReadFrom, Selection, StreamError};
-use http::{HeaderValue, Response, header};
+use http::{HeaderValue, Response, StatusCode, header};
 use sse::{EVENTS, Follower};
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ enum Origin {
 }
 
 impl Handler<'_> {
-    /// GET with `live`. With an `owner`, this node relays the stream, and there is no `history`.
+    /// GET with `live`. With an `owner`, this node relays the stream, and any `history` begins at the query's offset.
     pub async fn tail(
         &self,
         exchange: &mut Exchange,
@@ -55,7 +55,7 @@ impl Handler<'_> {
             (None, None) => Origin::Local,
         };
         match query.live {
-            Live::Sse => self.sse(origin, exchange, from, query.cursor, target).await,
+            Live::Sse => self.sse(origin, exchange, from, query.cursor, history.is_some(), target).await,
             _ => self.long_poll(origin, exchange, from, query.cursor, target).await,
         }
     }
@@ -216,6 +216,7 @@ impl Handler<'_> {
         exchange: &Exchange,
         from: ReadFrom,
         client: Option<u64>,
+        has_history: bool,
         target: &Target,
     ) -> Result<Response<Body>, Failure> {
         // An event source reconnects with its original query. The event id has its position.
@@ -231,6 +232,12 @@ impl Handler<'_> {
         let read = self.first(&mut origin, from, EVENTS, target, exchange.credential.as_ref()).await?;
         drop(waiting);
 
+        if matches!(origin, Origin::History(_)) && self.head.headers.contains_key(names::START_ONLY) {
+            let mut response = response::empty(StatusCode::NO_CONTENT);
+            self.report_start(read.start, target, &mut response);
+            return Ok(response);
+        }
+
         let cursor = self.cursor(client);
         let reason = self.reason_of(&read, &origin, target)?;
         if resumed.is_some() && read.is_empty() && read.eof {
@@ -243,7 +250,6 @@ impl Handler<'_> {
         let encoding = Encoding::of(&read.content_type);
         count(&self.shared.counters.sse_streams);
         let start = read.start;
-        let has_history = matches!(origin, Origin::History(_));
         let reader = match origin {
             Origin::Local | Origin::History(_) => Reader::new(self.shared, target),
             Origin::Remote(reader, _) => reader,

@@ -6,7 +6,7 @@
 use super::cursor;
 use crate::access::limit_wait;
 use crate::body::{Body, BoxError};
-use crate::capacity::{EventQueue, Origin, Parked, SMALL_PIECE, SMALLEST_PIECE};
+use crate::capacity::{EventQueue, Origin, Parked, Reservation, SMALL_PIECE, SMALLEST_PIECE};
 use crate::counters::Gauge;
 use crate::error::RETRY_AFTER;
 use crate::exchange::Exchange;
@@ -144,12 +144,12 @@ impl Follower {
 
     /// The next events, which may be none.
     async fn next_frame(&mut self) -> Result<Bytes, StreamError> {
-        if let Some(backlog) = self.parked.take().and_then(Parked::take) {
-            return self.piece(backlog).await;
+        if let Some((backlog, reservation)) = self.parked.take().and_then(Parked::take) {
+            return self.piece(backlog, reservation).await;
         }
         match self.follow().await {
             Some(Arrival::Frame(frame)) => Ok(frame),
-            Some(Arrival::Read(read)) => self.piece(Backlog { read, unsent: Bytes::new() }).await,
+            Some(Arrival::Read(read)) => self.piece(Backlog { read, unsent: Bytes::new() }, None).await,
             None if self.encoder.is_inside_event() => {
                 let reason = "the stream changed during the read";
                 Err(StreamError::Unavailable { reason, retry_after: RETRY_AFTER })
@@ -161,8 +161,12 @@ impl Follower {
         }
     }
 
-    /// The next piece of a read, as events.
-    async fn piece(&mut self, mut backlog: Backlog) -> Result<Bytes, StreamError> {
+    /// The next piece of a read, as events. The backlog keeps its `reservation` while it waits for the store or the owner.
+    async fn piece(
+        &mut self,
+        mut backlog: Backlog,
+        reservation: Option<Reservation>,
+    ) -> Result<Bytes, StreamError> {
         let Backlog { read, unsent } = &mut backlog;
         let done = State { up_to_date: read.up_to_date, closed: read.eof, cursor: self.cursor };
         if read.eof
@@ -176,6 +180,7 @@ impl Follower {
             *unsent = piece?;
         }
         self.look_back(unsent).await?;
+        drop(reservation);
 
         let is_last = unsent.is_empty() || self.position.0 + unsent.len() as u64 == read.next.0;
         let frame = self.encode(unsent, is_last.then_some(done));
