@@ -1,7 +1,7 @@
 //! Bounds the memory of bytes that were read and are not yet sent.
 //!
-//! An admitted reader can always proceed in minimal chunks. Larger chunks and read-ahead use spare memory,
-//! which is never waited for, so stalled clients cannot block a response that has started.
+//! A reader is admitted for its first chunk. From then on, its response has a reservation that covers minimal chunks.
+//! Larger chunks and read-ahead use spare memory, which is never waited for, so stalled clients block no other reader.
 
 use crate::MemoryBudget;
 use crate::object::format::BLOCK_SIZE;
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A connection queues up to three minimal chunks.
+/// What a first fetch may take without spare memory.
 const BYTES_PER_READER: u64 = 3 * BLOCK_SIZE;
 
 /// The read memory of a node.
@@ -36,7 +36,7 @@ impl ReadMemory {
         ReadMemory { readers: half(budget.connections().unwrap_or(u64::MAX)), spare: half(budget.reads()) }
     }
 
-    /// Waits for the memory that a reader of `len` bytes needs to make progress.
+    /// Waits for the memory that a reader of `len` bytes needs for its first chunk.
     pub async fn admit(&self, len: u64) -> Reservation {
         let bytes = len.clamp(BLOCK_SIZE, BYTES_PER_READER) as u32;
         let permit = self.readers.clone().acquire_many_owned(bytes).await;

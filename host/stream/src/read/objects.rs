@@ -4,7 +4,7 @@
 //! the range is then looked up again. If it is still in the same object, the store has lost it.
 
 use super::chain::{self, Piece};
-use super::{AttemptError, MAX_RETRIES, hold, retries_exhausted};
+use super::{AttemptError, MAX_RETRIES, retries_exhausted};
 use crate::api::{Body, StreamError};
 use crate::lifecycle::acquire::store_error;
 use crate::losses::Losses;
@@ -73,13 +73,14 @@ fn blocks(cache: &BlockCache, pieces: &[Piece]) -> Blocks {
 }
 
 impl Inner {
-    /// Streams `pieces` of a stream, which must not be empty.
+    /// Streams `pieces` of a stream, which must not be empty. The caller accounts for the memory of the result.
     pub(crate) async fn bytes_in(&self, id: StreamId, pieces: Vec<Piece>) -> Result<Body, AttemptError> {
         let len = pieces.iter().map(|piece| piece.to.0 - piece.from.0).sum();
         let admission = self.env.timeout(ADMISSION_TIMEOUT, self.cache.memory().admit(len)).await;
-        let admission =
+        // Held only until the first block is here, so that no client can keep it.
+        let _admission =
             admission.ok_or(StreamError::unavailable("read memory limit reached; retry later"))?;
-        Ok(hold(self.resume_bytes_in(id, pieces).await?, admission))
+        self.resume_bytes_in(id, pieces).await
     }
 
     /// Like [`Inner::bytes_in`], for a response that has started and so can no longer be rejected.

@@ -169,6 +169,35 @@ fn stalled_responses_make_room_for_a_quick_reader() {
 }
 
 #[test]
+fn clients_that_stall_on_stored_data_keep_no_other_reader_out() {
+    scenario(async |cluster| {
+        start(cluster).await?;
+        let client = cluster.client();
+        for stream in ["/stalled", "/other"] {
+            cluster.open_stream_on(RELAY, stream).await?;
+            client.append(url(RELAY, stream), vec![7; 190_000]).await?;
+            // The new owner has to read the store.
+            cluster.move_stream(stream, OWNER).await?;
+        }
+
+        // First within the share for responses, and then beyond it.
+        let mut sender = connect_http2(cluster, OWNER).await?;
+        let mut stalled = Vec::new();
+        for count in [40, 20] {
+            for _ in 0..count {
+                stalled.push(sender.send_request(get(OWNER, "/stalled?offset=-1")?).await?);
+            }
+            sleep_ms(4_000).await;
+
+            let read = client.get(url(OWNER, "/other?offset=-1")).send().await?.expect(200)?;
+            ensure!(read.body.len() == 190_006);
+        }
+        ensure!(stalled[..40].iter().all(|response| response.status() == 200));
+        Ok(())
+    });
+}
+
+#[test]
 fn a_stalled_http2_response_loses_its_stream_and_not_its_connection() {
     scenario(async |cluster| {
         start(cluster).await?;
