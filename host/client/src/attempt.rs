@@ -12,8 +12,11 @@ use http::{HeaderValue, Method, StatusCode, header};
 use std::time::Duration;
 
 const MAX_REDIRECTS: usize = 10;
-/// Long enough for a long-poll.
 const LONG_TIMEOUT: Duration = Duration::from_secs(90);
+/// A frozen node is as silent as an idle stream, so a reader gives up a long-poll after this time and checks.
+const POLL_TIMEOUT: Duration = Duration::from_secs(14);
+/// Timeout of that check, after which the reader asks another node.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 /// A node responds within 10 s, but one that is frozen, or a reused connection to a dead machine, gives no sign.
 pub const SHORT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The slowest link, in bytes per second, over which a body that has been written may still be on its way.
@@ -142,7 +145,9 @@ impl Attempt<'_> {
     fn timeouts(&self) -> Timeouts {
         let request = self.request;
         if request.live {
-            Timeouts::both(LONG_TIMEOUT)
+            Timeouts::both(POLL_TIMEOUT)
+        } else if self.is_first && request.is_check {
+            Timeouts::both(CHECK_TIMEOUT)
         } else if self.no_quorum.is_some() && request.body.is_empty() {
             Timeouts::both(NO_QUORUM_TIMEOUT)
         } else if self.is_first && request.idempotent {

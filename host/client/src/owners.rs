@@ -74,8 +74,8 @@ impl Owners {
     pub fn avoid(&self, path: &str, route: &Route) {
         let mut state = self.state.lock();
         state.urls.remove(path);
-        // Concurrent failures of one node must not skip the next.
-        if route.node == Some(state.current) {
+        // Concurrent failures of one node must not skip the next. A known owner may be a configured node too.
+        if route.url.strip_suffix(path) == Some(self.nodes[state.current].as_str()) {
             state.current = (state.current + 1) % self.nodes.len();
         }
     }

@@ -141,8 +141,11 @@ impl Reader {
             return Ok(*first);
         }
         let response = match self.fetch(self.live).await {
-            // A proxy may cut every idle request. A read that does not wait tells that from an outage.
-            Err(error) if error.is_cut_poll => self.fetch(false).await?,
+            // A read that does not wait tells an idle stream from an outage.
+            Err(error) if error.is_cut_poll => {
+                let check = Request { is_check: true, ..self.request(false) };
+                self.stream.session.send(&check).await?
+            }
             result => result?,
         };
         if self.before.is_some() {

@@ -23,6 +23,8 @@ pub struct Request<'a> {
     pub periodic: bool,
     /// Whether the server may hold it until there is data.
     pub live: bool,
+    /// Whether it follows a long-poll that got no response, and so tests the same node.
+    pub is_check: bool,
     /// Whether the caller reads the stream data in the response by itself.
     pub defers_body: bool,
 }
@@ -40,6 +42,7 @@ impl<'a> Request<'a> {
             unattended: false,
             periodic: false,
             live: false,
+            is_check: false,
             defers_body: false,
         }
     }

@@ -97,17 +97,19 @@ impl Session {
                 (Err(error), Some(cause)) => (error.hint(cause), None),
                 (Err(error), None) => (error, None),
             };
-            if error.is_unrouted() || error.status().is_none_or(|status| status >= 500) {
-                self.owners.avoid(request.path, &route);
-            }
-            repeated |= matches!(error.kind(), ErrorKind::Interrupted | ErrorKind::Unavailable);
-            nodes_tried += usize::from(route.node.is_some());
 
             let is_gateway = error.is_unrouted() || error.status().is_some_and(is_gateway_error);
             let is_cut = is_gateway || error.kind() == ErrorKind::Interrupted;
             if has_waited && is_cut {
                 return Err(Error { is_cut_poll: true, ..error });
             }
+
+            if error.is_unrouted() || error.status().is_none_or(|status| status >= 500) {
+                self.owners.avoid(request.path, &route);
+            }
+            repeated |= matches!(error.kind(), ErrorKind::Interrupted | ErrorKind::Unavailable);
+            nodes_tried += usize::from(route.node.is_some());
+
             // Counts from the first failure, which alone can exceed the timeout if the node hangs.
             let left = timeout.saturating_sub(now - *first_failure.get_or_insert(now));
             let delay = backoff.next_delay().max(retry_after.unwrap_or_default());

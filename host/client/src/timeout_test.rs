@@ -106,9 +106,20 @@ async fn a_slow_download_finishes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_poll_may_be_silent_for_90_seconds() {
+async fn a_tail_leaves_a_frozen_node_within_20_seconds() {
     let network = Network::new();
-    network.serve("a", &[HANG, DATA]).await;
-    let mut tail = stream(network.client()).tail(START).await.unwrap();
-    assert_eq!(time(&network, tail.next()).await, (90, None));
+    let _frozen = network.listen("a").await;
+    network.serve("b", &[DATA]).await;
+    let mut tail = stream(network.client().node("b")).tail(START).await.unwrap();
+    assert_eq!(time(&network, tail.next()).await, (18, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_tail_stays_with_its_node() {
+    let network = Network::new();
+    let idle = "200 OK\r\nstream-next-offset: 0\r\nstream-up-to-date: true";
+    network.serve("a", &[HANG, idle, HANG, DATA]).await;
+    let _frozen = network.listen("b").await;
+    let mut tail = stream(network.client().node("b")).tail(START).await.unwrap();
+    assert_eq!(time(&network, tail.next()).await, (28, None));
 }

@@ -5,9 +5,11 @@ use crate::harness::{CLIENT_PORT, Cluster, NODES, machine, sleep_ms, until, url}
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
+use headwater_client::{Client, NOW};
 use headwater_harness::Response;
 use headwater_harness::raw::request;
 use headwater_harness::sse::Events;
+use headwater_metadata::NodeId;
 use headwater_node::config::Routing;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -237,6 +239,30 @@ fn a_large_response_continues_from_the_next_owner() {
         cluster.kill(1);
         ensure!(socket.body(&head).await? == record.as_bytes());
         ensure!(cluster.parts(3).frontend.fanout_counters().upstream_reads > 1, "it was not interrupted");
+        Ok(())
+    });
+}
+
+#[test]
+fn the_rust_client_leaves_a_frozen_owner_within_20_seconds() {
+    scenario(async |cluster| {
+        cluster.start_three(5).await?;
+        open_text_stream(cluster).await?;
+
+        // Node 3 redirects the reader to the owner.
+        let client = Client::builder(url(3, "")).env(cluster.world.env("application")).build()?;
+        let mut reader = client.stream("/a").tail(NOW).await?;
+        let freeze = async {
+            sleep_ms(100).await;
+            cluster.pause(1);
+            until(|| cluster.parts(3).metadata.view().session_of(NodeId(1)).is_none()).await;
+            cluster.append(3, "/a", "after").await;
+        };
+
+        let begun = Instant::now();
+        let (chunk, ()) = tokio::join!(reader.next(), freeze);
+        ensure!(chunk?.context("the stream has ended")?.data == "after");
+        ensure!(begun.elapsed() < Duration::from_secs(20), "took {:?}", begun.elapsed());
         Ok(())
     });
 }
