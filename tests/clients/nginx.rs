@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
 
 /// Starts nginx before these ports, and returns those of [`configuration`].
@@ -91,6 +91,71 @@ fn streams_and_webhooks_work_behind_nginx() {
         // A compressing proxy weakens the tag, and a cache lists all that it has.
         let tags = format!("\"other\", W/{}", read.header("etag").context("no ETag")?);
         client.get(&url).header("if-none-match", &tags).send().await?.expect(304)?;
+        Ok(())
+    });
+}
+
+/// Starts nginx before one node. `directives` go into its `location`.
+async fn nginx_before(dir: &Path, node: u16, directives: &str) -> Result<(Nginx, String)> {
+    let port = ports::reserve();
+    let config = format!(
+        "upstream node {{ server 127.0.0.1:{node}; keepalive 8; }}
+        server {{ listen 127.0.0.1:{port}; location / {{ proxy_pass http://node; {directives} }} }}"
+    );
+    Ok((Nginx::start(dir, &config, port).await?, format!("http://127.0.0.1:{port}")))
+}
+
+const ASKS_FOR_CLOSE: &str = "proxy_http_version 1.1; proxy_set_header Connection close;";
+const KEEPS_CONNECTIONS: &str = r#"proxy_http_version 1.1; proxy_set_header Connection "";"#;
+
+#[test]
+fn a_read_is_compressed_only_if_nginx_keeps_its_connections() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(1).start().await?;
+        let client = cluster.client();
+        let text = "text ".repeat(10_000);
+        client.put(cluster.url(1, "/text")).content_type("text/plain").body(text.clone()).create().await?;
+
+        for (directives, is_compressed) in [(ASKS_FOR_CLOSE, false), (KEEPS_CONNECTIONS, true)] {
+            let (_nginx, base) =
+                nginx_before(cluster.dir(), cluster.node(1).settings().port, directives).await?;
+            let read = client.get(format!("{base}/text")).header("accept-encoding", "gzip");
+            let read = read.send().await?.expect(200)?;
+            ensure!((read.body == text) != is_compressed, "{directives}: {} bytes", read.body.len());
+            ensure!(read.header("content-length").is_some() != is_compressed, "{directives}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn appends_through_nginx_to_a_crowded_node_all_succeed() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(1).arg("--max-connections", "40").start().await?;
+        let client = cluster.client();
+        let node = cluster.node(1);
+        client
+            .put(cluster.url(1, "/text"))
+            .content_type("text/plain")
+            .body("text ".repeat(1_000))
+            .create()
+            .await?;
+
+        // Only the room for writers is left.
+        let mut crowd = Vec::new();
+        for _ in 0..30 {
+            crowd.push(TcpStream::connect(("127.0.0.1", node.settings().port)).await?);
+        }
+
+        for directives in ["", ASKS_FOR_CLOSE, KEEPS_CONNECTIONS] {
+            let (_nginx, base) = nginx_before(cluster.dir(), node.settings().port, directives).await?;
+            let url = format!("{base}/text");
+            for _ in 0..200 {
+                client.get(&url).header("accept-encoding", "gzip").send().await?.expect(200)?;
+                client.post(&url).content_type("text/plain").body("x").send().await?.expect(204)?;
+            }
+            client.get(format!("{url}?offset=now&live=long-poll")).send().await?.expect(503)?;
+        }
         Ok(())
     });
 }
