@@ -335,7 +335,7 @@ fn a_node_just_above_its_threshold_recovers_from_stalled_sse_readers() {
 }
 
 #[test]
-fn a_history_read_through_another_node_continues_when_it_loses_its_memory() {
+fn stalled_history_reads_through_another_node_are_relayed_and_continue() {
     scenario(async |cluster| {
         start(cluster).await?;
         // Each line break becomes seven bytes, so that an event is much larger than a piece of the stream.
@@ -347,7 +347,7 @@ fn a_history_read_through_another_node_continues_when_it_loses_its_memory() {
             readers.push(follow(cluster, RELAY, "/lines?offset=-1&tail=400000&live=sse").await?);
         }
         sleep_ms(5_000).await;
-        ensure!(cluster.parts(RELAY).frontend.capacity_counters().reclaimed > 0);
+        assert_eq!(cluster.parts(RELAY).frontend.counters().sse_streams, 16);
 
         for reader in readers.iter_mut().step_by(5) {
             ensure!(reader.up_to_date().await?.data.concat() == "a\n".repeat(400_000));

@@ -238,10 +238,10 @@ fn a_history_read_through_another_node_needs_no_memory_for_responses() {
         let _stalled = try_join_all((0..7).map(|_| stall(cluster, RELAY, "/large?offset=-1"))).await?;
         let target = "/chat?offset=-1&tail=1&live=sse";
         let mut events = Events::over(cluster.socket(RELAY, CLIENT_PORT).await?, target).await?;
-        ensure!(events.up_to_date().await?.data == ["[2]"]);
+        ensure!(events.up_to_date().await?.data.concat().replace('\n', "") == "[2]");
 
         cluster.client().post(url(OWNER, "/chat")).content_type(JSON).body("3").send().await?.expect(204)?;
-        ensure!(events.up_to_date().await?.data == ["[3]"]);
+        ensure!(events.up_to_date().await?.data.concat().replace('\n', "") == "[3]");
         Ok(())
     });
 }

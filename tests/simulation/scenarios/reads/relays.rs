@@ -429,8 +429,15 @@ fn a_forwarded_reader_gets_an_error_if_its_owner_fails_inside_an_event() {
         cluster.fail_point(1, "raft.bootstrap.v14", "error");
         start(cluster).await?;
         let message = format!("\"{}\"", "m".repeat(8 << 20));
-        let create = cluster.client().put(url(1, "/json")).content_type("application/json");
-        create.body(message).create().await?;
+        let client = cluster.client();
+        client.put(url(1, "/json")).content_type("application/json").create().await?;
+        client
+            .post(url(1, "/json"))
+            .content_type("application/json")
+            .body(message)
+            .send()
+            .await?
+            .expect(204)?;
         cluster.move_stream("/json", 1).await?;
 
         let socket = cluster.socket(3, CLIENT_PORT).await?;
