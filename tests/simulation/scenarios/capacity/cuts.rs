@@ -173,10 +173,11 @@ fn a_node_that_stops_serves_a_request_that_follows_an_sse_response() {
         let mut writer = send(cluster, OWNER, &sse).await?;
         let mut reader = send(cluster, OWNER, &sse).await?;
         let mut follower = send(cluster, OWNER, &sse).await?;
+        let mut poller = send(cluster, OWNER, &sse).await?;
         let mut idle = send(cluster, OWNER, &sse).await?;
         sleep_ms(100).await;
         cluster.parts(OWNER).frontend.stop();
-        for socket in [&mut writer, &mut reader, &mut follower, &mut idle] {
+        for socket in [&mut writer, &mut reader, &mut follower, &mut poller, &mut idle] {
             expect_chunks(socket).await?;
         }
 
@@ -185,9 +186,13 @@ fn a_node_that_stops_serves_a_request_that_follows_an_sse_response() {
         ensure!(last_body(&mut reader).await? == text());
         ensure!(last_body(&mut follower).await?.starts_with("retry:"));
 
-        writer.send(request("POST", "/text", &[("content-type", "text/plain")], b"x")).await?;
-        let head = writer.head().await?;
-        ensure!(head.status == 204 && head.header("connection") == Some("close"), "{head:?}");
+        let poll = request("GET", "/text?offset=now&live=long-poll", &[], b"");
+        let append = request("POST", "/text", &[("content-type", "text/plain")], b"x");
+        for (mut socket, request) in [(poller, poll), (writer, append)] {
+            socket.send(request).await?;
+            let head = socket.head().await?;
+            ensure!(head.status == 204 && head.header("connection") == Some("close"), "{head:?}");
+        }
 
         let started = Instant::now();
         ensure!(idle.closes().await && started.elapsed() < Duration::from_secs(1));

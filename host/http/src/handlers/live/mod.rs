@@ -166,7 +166,10 @@ impl Handler<'_> {
         let _counted = matches!(origin, Origin::Local).then(|| self.streams.count_reader(target.id));
 
         let mut read = self.first(&mut origin, from, READ, target, exchange.credential.as_ref()).await?;
-        if read.is_empty() && !read.eof {
+
+        // A proxy may reuse a connection of a node that is stopping. It has a confirmed tail to respond with.
+        let is_stopping = *self.shared.stop.borrow();
+        if read.is_empty() && !read.eof && !is_stopping {
             let interrupted = self.shared.interruption(exchange.reader.as_deref());
             let wait =
                 limit_wait(exchange.credential.as_ref(), &self.shared.env, self.shared.settings.long_poll);
