@@ -26,7 +26,7 @@ pub const RELEASE_089F542: Release = Release {
     version: "0.1.0",
     cluster_version: V14,
     database_started: None,
-    checksums: "978fa08cd8655d94643d5bdd86cedb520d16523a7fb02e24c03615fabb201cdf",
+    checksums: "767586b9cefc8086cefa065e4fb7b356ae3227df7c2dda33fd9978ec97e4a7ee",
 };
 
 pub const RELEASE_3B67E78: Release = Release {
@@ -34,7 +34,7 @@ pub const RELEASE_3B67E78: Release = Release {
     version: "0.1.0",
     cluster_version: V15,
     database_started: None,
-    checksums: "841d952683ede5daad1476b4d66e430d3a5b286d8e485b60f6c86fc53dff0ca2",
+    checksums: "d87ff812081ae5f9fe16d2b4fdf03ce85ae4baa9ad7d0887bf0d33bd5dc86bc4",
 };
 
 pub const RELEASE_D5EEC1CB: Release = Release {
@@ -42,7 +42,7 @@ pub const RELEASE_D5EEC1CB: Release = Release {
     version: "0.1.0",
     cluster_version: V16,
     database_started: None,
-    checksums: "ad58998329a9f3448114f214f46ea774dad78453615e8803860976833fa92096",
+    checksums: "c989a7699cc379242f5c28e84b9218315a7d9afcce0f92e711d55ec15a4e330f",
 };
 
 pub const RELEASE_F6034DE6: Release = Release {
@@ -50,7 +50,7 @@ pub const RELEASE_F6034DE6: Release = Release {
     version: "0.1.1",
     cluster_version: V17,
     database_started: Some(1_798_551_120_936_823),
-    checksums: "ddb58e6600c6c4e2a69d91186dbec341230387e5f9ac379f63fa617b48b00d6e",
+    checksums: "47ddbf55767474764dd1664e3615adde5fd71adce225a65d91d46374f33305e0",
 };
 
 pub const RELEASE_DA8F3764: Release = Release {
@@ -58,7 +58,7 @@ pub const RELEASE_DA8F3764: Release = Release {
     version: "0.1.2",
     cluster_version: V18,
     database_started: None,
-    checksums: "635849d404315d7695a594ae34d349704a32f4b6ebcd791e590e36aa1db3dc08",
+    checksums: "ae84d9bef1ca96e21d5524d9194a27defc9e6812ac68e974b46ba9a56d518540",
 };
 
 pub const RELEASE_E64C2242: Release = Release {
@@ -66,7 +66,7 @@ pub const RELEASE_E64C2242: Release = Release {
     version: "0.1.3",
     cluster_version: V19,
     database_started: None,
-    checksums: "dc6690a898e20d296b932f355769437500eb628a49cd0dc783bccaf533472d65",
+    checksums: "53cf08cee96054b24c09b39574c973ce99ac65eecdf1bacbc13c246b0d6f4710",
 };
 
 pub const RELEASE_7075317B: Release = Release {
@@ -74,7 +74,7 @@ pub const RELEASE_7075317B: Release = Release {
     version: "0.1.4",
     cluster_version: V20,
     database_started: None,
-    checksums: "259d2e2a5624f86dfc24fe34e9293576dd1efd7fb75bd876e77710039f350472",
+    checksums: "6a93ddd94cae1fda29faac85b4885e6ae2b41b7e7ee582ab26e8702fd42c82dd",
 };
 
 pub const RELEASE_C0FCA0AA: Release = Release {
@@ -82,7 +82,7 @@ pub const RELEASE_C0FCA0AA: Release = Release {
     version: "0.1.5",
     cluster_version: V20,
     database_started: None,
-    checksums: "e0991ea1101ad6206ebe58ded50e2d7aaee1688542ef718f958593bd99b6c42c",
+    checksums: "2388c1b82e129ee19c7f75334f6eb30d34294aa95b65eb908c58c6ef7d5b26cf",
 };
 
 pub const RELEASE_0DD7ACE6: Release = Release {
@@ -90,7 +90,7 @@ pub const RELEASE_0DD7ACE6: Release = Release {
     version: "0.1.6",
     cluster_version: V20,
     database_started: None,
-    checksums: "40d436831b0def9e488b0c9dc7644a0c8ecf4a740f09e8411d88c61ebe16c8e8",
+    checksums: "fbf71e6e262dc7fa1270aebf95ad28902e5c42b56de906aa23478b089e1804ae",
 };
 
 pub const RELEASE_2E83B061: Release = Release {

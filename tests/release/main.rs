@@ -22,36 +22,17 @@ mod transcript;
 mod turns;
 mod upgrade;
 
-/// Code that was written against a release and must still compile.
-macro_rules! released_code {
-    ($module:ident, $directory:literal $(, $policy:ident)?) => {
-        #[path = $directory]
-        mod $module {
-            #[allow(
-                unused,
-                deprecated,
-                irrefutable_let_patterns,
-                non_snake_case,
-                clippy::all,
-                reason = "generated"
-            )]
-            mod api;
-
-            $(
-                #[allow(dead_code, reason = "the policy is exported on wasm32 only")]
-                #[path = "policy/lib.rs"]
-                mod $policy;
-            )?
-        }
+/// The source that `policy new` of a release generated, which must still compile.
+macro_rules! released_policy {
+    ($module:ident, $source:literal) => {
+        #[allow(dead_code, reason = "the policy is exported on wasm32 only")]
+        #[path = $source]
+        mod $module;
     };
 }
 
-released_code!(release_089f542, "089f542", policy);
-released_code!(release_3b67e78, "3b67e78", policy);
-released_code!(release_d5eec1cb, "d5eec1cb", policy);
-released_code!(release_f6034de6, "f6034de6", policy);
-released_code!(release_da8f3764, "da8f3764");
-released_code!(release_e64c2242, "e64c2242", policy);
-released_code!(release_7075317b, "7075317b");
-released_code!(release_c0fca0aa, "c0fca0aa");
-released_code!(release_0dd7ace6, "0dd7ace6");
+released_policy!(policy_089f542, "089f542/policy/lib.rs");
+released_policy!(policy_3b67e78, "3b67e78/policy/lib.rs");
+released_policy!(policy_d5eec1cb, "d5eec1cb/policy/lib.rs");
+released_policy!(policy_f6034de6, "f6034de6/policy/lib.rs");
+released_policy!(policy_e64c2242, "e64c2242/policy/lib.rs");

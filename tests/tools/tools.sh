@@ -18,7 +18,7 @@ declare -A TOOL_GROUPS=(
     [kubernetes]="python3 openssl helm etcd kubectl kube-apiserver"
     [arm]="python3 npm aarch64-unknown-linux-gnu aarch64-linux-gnu-g++ qemu-aarch64"
     [long]="build tests network kubernetes arm pgo dh npm-tools next-packages c++ schemathesis cargo-deny
-        aarch64-apple-darwin"
+        cargo-semver-checks aarch64-apple-darwin"
     [backends]="bench-packages npm client-packages curl minio redis-server redis-packages"
     [bench]="network backends wrk openssl postgresql electric valgrind"
     [training]="bench-packages npm client-packages curl wrk openssl minio postgresql"
