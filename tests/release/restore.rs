@@ -5,7 +5,7 @@ use crate::sandbox::Sandbox;
 use crate::storage::VOLATILE;
 use crate::transcript::Replay;
 use anyhow::Result;
-use headwater_node::config::WalForm;
+use headwater_node_server::config::WalForm;
 use std::fs;
 
 test_releases!(

@@ -10,8 +10,9 @@ use headwater_env::{BoxFuture, Clock, Connection, Env, Listener, Net};
 use headwater_harness::postgres::{PASSWORD, Postgres};
 use headwater_harness::{Client, eventually};
 use headwater_metadata::NodeId;
-use headwater_node::config::{LogFormat, ServeConfig};
-use headwater_node::node::{Node, Parts};
+use headwater_node_server::Node;
+use headwater_node_server::compat::Parts;
+use headwater_node_server::config::{LogFormat, ServeConfig};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -38,7 +39,7 @@ pub struct Sandbox {
 impl Sandbox {
     /// A directory with the released components and their scenarios.
     pub fn new(release: Release) -> Result<Sandbox> {
-        headwater_node::cli::logging::init(LogFormat::Text);
+        headwater_node_cli::logging::init(LogFormat::Text);
         let root = tempfile::tempdir()?;
         for file in fs::read_dir(release.policies())? {
             let file = file?;

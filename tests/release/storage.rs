@@ -4,7 +4,7 @@ use crate::fixtures::{Release, test_releases};
 use crate::sandbox::Sandbox;
 use crate::transcript::Replay;
 use anyhow::Result;
-use headwater_node::config::WalForm;
+use headwater_node_server::config::WalForm;
 
 test_releases!([until_7075317b, r2e83b061]: recovers_a_node_with_a_file_wal);
 test_releases!(since_089f542: recovers_a_node_with_an_object_wal);

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use headwater_harness::{Client, eventually};
 use headwater_metadata::View;
 use headwater_metadata::version::V17;
-use headwater_node::http::offset;
+use headwater_node_protocol::offset;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::cell::RefCell;

@@ -37,7 +37,6 @@ const LAYERS: &[(&str, &str)] = &[
          transport",
     ),
     ("cli", "api client control policy protocol recovery server store tls"),
-    ("node", "admin api cli control http peer policy protocol raft server store stream subscriptions"),
 ];
 
 /// The crates that every layer may use. They use no other host crate.

@@ -4,7 +4,7 @@ use super::executor::Process;
 use super::{Cluster, admin_url, arm, machine, sleep_ms, url};
 use anyhow::{Context, Result, bail, ensure};
 use headwater_harness::prebuilt;
-use headwater_node::Exit;
+use headwater_node_api::Exit;
 use headwater_node_recovery::starts::StartRecord;
 use serde_json::json;
 use std::sync::Arc;

@@ -55,9 +55,11 @@ use headwater_env::sim::World;
 use headwater_env::{Env, faults};
 use headwater_harness::chaos::Random;
 use headwater_metadata::{Command, Digest, Needs, NodeId, Outcome};
-use headwater_node::Exit;
-use headwater_node::config::ServeConfig;
-use headwater_node::node::{NodeError, Parts, Phase};
+use headwater_node_api::Exit;
+use headwater_node_api::Phase;
+use headwater_node_server::NodeError;
+use headwater_node_server::compat::Parts;
+use headwater_node_server::config::ServeConfig;
 use headwater_node_server::secret::Variables;
 use headwater_store::internal::Stores;
 use headwater_store::testing::Faults;
@@ -161,7 +163,7 @@ impl Cluster {
 
     pub fn with_wal(seed: u64, wal: Wal) -> Cluster {
         if std::env::var_os("HEADWATER_LOG").is_some() {
-            headwater_node::cli::logging::init(headwater_node::config::LogFormat::Text);
+            headwater_node_cli::logging::init(headwater_node_server::config::LogFormat::Text);
         }
         Cluster {
             world: World::new(seed),

@@ -4,8 +4,8 @@ use super::{Cluster, machine, operator, sleep_ms, until};
 use anyhow::{Result, ensure};
 use headwater_harness::eventually;
 use headwater_metadata::Session;
-use headwater_node::config::ServeConfig;
-use headwater_node::node::Phase;
+use headwater_node_api::Phase;
+use headwater_node_server::config::ServeConfig;
 use std::time::Duration;
 
 pub const NODES: [u64; 3] = [1, 2, 3];

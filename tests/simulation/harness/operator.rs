@@ -4,7 +4,7 @@ pub use super::command::Output;
 
 use super::{Cluster, client_url, machine, url};
 use anyhow::{Result, ensure};
-use headwater_node::config::ServeConfig;
+use headwater_node_server::config::ServeConfig;
 use std::time::Duration;
 
 /// Starts nodes 1 to `count`, and waits until streams can be placed on all of them.

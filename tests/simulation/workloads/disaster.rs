@@ -16,7 +16,7 @@ use headwater_harness::Client;
 use headwater_harness::chaos::Random;
 use headwater_harness::churn::Churn;
 use headwater_harness::load::{Load, Shape};
-use headwater_node::Exit;
+use headwater_node_api::Exit;
 use headwater_store::testing::{Fault, Faults, Gate, Op};
 use std::ops::RangeInclusive;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use headwater_harness::chaos::Random;
 use headwater_harness::{Client, eventually};
-use headwater_node::config::Routing;
+use headwater_node_server::config::Routing;
 use http::Method;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use headwater_harness::chaos::Random;
 use headwater_harness::load::{Load, Shape};
 use headwater_metadata::NodeId;
-use headwater_node::node::Phase;
+use headwater_node_api::Phase;
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -6,7 +6,7 @@ use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use headwater_harness::eventually;
 use headwater_metadata::NodeId;
-use headwater_node::config::Routing;
+use headwater_node_server::config::Routing;
 use http_body_util::{BodyExt, Full};
 use serde_json::json;
 

@@ -4,7 +4,7 @@ use crate::harness::{Cluster, NODES, client_url};
 use crate::scenarios::scenario;
 use anyhow::Result;
 use headwater_harness::locality::Locality;
-use headwater_node::config::Routing;
+use headwater_node_server::config::Routing;
 use std::time::Duration;
 
 fn within_a_minute(cluster: &Cluster) -> Locality {

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
 use headwater_harness::Client;
 use headwater_harness::raw::request;
-use headwater_node::config::Routing;
+use headwater_node_server::config::Routing;
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use std::path::Path;

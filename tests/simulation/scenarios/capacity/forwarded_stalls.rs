@@ -5,7 +5,7 @@ use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use headwater_harness::raw::{Head, request};
-use headwater_node::config::Routing;
+use headwater_node_server::config::Routing;
 
 const OWNER: u64 = 1;
 const NODES: u64 = 6;

@@ -7,7 +7,7 @@ use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use headwater_harness::raw::request;
-use headwater_node::config::Routing;
+use headwater_node_server::config::Routing;
 use http_body_util::Empty;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};

@@ -10,7 +10,7 @@ use futures_util::future::try_join_all;
 use headwater_env::Connection;
 use headwater_harness::raw::request;
 use headwater_harness::sse::Events;
-use headwater_node::config::{Routing, ServeConfig};
+use headwater_node_server::config::{Routing, ServeConfig};
 use http_body_util::{BodyExt, Empty};
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};

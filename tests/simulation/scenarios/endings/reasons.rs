@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use headwater_env::Connection;
 use headwater_harness::Response;
 use headwater_harness::sse::Events;
-use headwater_node::config::Routing;
+use headwater_node_server::config::Routing;
 use headwater_store::testing::{Fault, Op};
 use serde_json::Value;
 

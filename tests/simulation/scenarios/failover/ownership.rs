@@ -3,8 +3,8 @@
 use crate::harness::{Cluster, run, sleep_ms, until};
 use headwater_env::sim::Offsets;
 use headwater_metadata::{Command, Digest, NodeId, Outcome};
-use headwater_node::Exit;
-use headwater_node::config::ServeConfig;
+use headwater_node_api::Exit;
+use headwater_node_server::config::ServeConfig;
 use http::{Method, StatusCode};
 use http_body_util::{BodyExt, Full};
 use std::time::Duration;

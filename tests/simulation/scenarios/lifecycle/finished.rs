@@ -5,7 +5,7 @@ use crate::scenarios::endings::{CLOSE_AFTER, as_producer, close, head, post, put
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::sse::Events;
-use headwater_node::config::Routing;
+use headwater_node_server::config::Routing;
 use std::time::Duration;
 
 /// The time after which a finished stream is committed and released.

@@ -5,7 +5,7 @@ use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::{Client, Response, eventually};
 use headwater_metadata::Position;
-use headwater_node::http::offset::{self, Lineage};
+use headwater_node_protocol::offset::{self, Lineage};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@ use crate::harness::{BINARY, Cluster, sleep_ms, until, url};
 use crate::scenarios::scenario;
 use anyhow::ensure;
 use headwater_metadata::{NodeId, ObjectKey, Session};
-use headwater_node::Exit;
+use headwater_node_api::Exit;
 use headwater_store::layout;
 use object_store::ObjectStoreExt;
 

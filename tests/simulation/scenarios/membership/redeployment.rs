@@ -4,7 +4,7 @@ use crate::harness::{Cluster, machine, sleep_ms};
 use crate::scenarios::scenario;
 use anyhow::ensure;
 use headwater_metadata::NodeId;
-use headwater_node::Exit;
+use headwater_node_api::Exit;
 use http::Method;
 use std::time::Duration;
 use tokio::time::Instant;

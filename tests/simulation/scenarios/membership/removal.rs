@@ -5,7 +5,7 @@ use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use headwater_harness::load::Shape;
 use headwater_metadata::NodeId;
-use headwater_node::Exit;
+use headwater_node_api::Exit;
 use http::Method;
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use crate::harness::{Cluster, run, sleep_ms, until};
 use headwater_metadata::{Answer, Command, NodeId, Outcome};
-use headwater_node::config::ServeConfig;
+use headwater_node_server::config::ServeConfig;
 use headwater_store::testing::{Fault, Op};
 use http::{Method, StatusCode};
 use std::time::Duration;

@@ -4,7 +4,7 @@ use crate::harness::{Cluster, next, sleep_ms, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
-use headwater_node::config::Routing;
+use headwater_node_server::config::Routing;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
@@ -43,7 +43,7 @@ fn expect_via(stream: &Value, rate: &str, expected: [f64; 3]) -> Result<()> {
 
 fn attributes_appends_and_readers(routing: Routing) {
     scenario(async |cluster| {
-        let configure: fn(&mut headwater_node::config::ServeConfig) = match routing {
+        let configure: fn(&mut headwater_node_server::config::ServeConfig) = match routing {
             Routing::Forward => |config| config.routing = Routing::Forward,
             _ => |_| {},
         };

@@ -7,7 +7,7 @@ use crate::harness::{Cluster, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_guest_build::hostile::{Deed, Entry, When, component, module, world};
-use headwater_node::config::Routing;
+use headwater_node_server::config::Routing;
 use serde_json::json;
 
 /// Cases: RTE-02.

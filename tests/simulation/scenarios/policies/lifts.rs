@@ -7,7 +7,7 @@ use crate::harness::operator::{expect_on, placed_stream, start, start_with};
 use crate::harness::{Cluster, run, url};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
-use headwater_node::config::Routing;
+use headwater_node_server::config::Routing;
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::Instant;

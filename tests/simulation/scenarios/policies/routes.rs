@@ -4,7 +4,7 @@ use super::settings::{activate, get, place, post, with_probe};
 use crate::harness::{Cluster, run, sleep_ms, url};
 use headwater_harness::batches;
 use headwater_harness::chaos::Random;
-use headwater_node::config::Routing;
+use headwater_node_server::config::Routing;
 use headwater_policy::{Action, Decision, Operation, Ownership, RequestSource};
 use http::Method;
 use serde_json::{Value, json};

@@ -7,7 +7,7 @@ use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use headwater_harness::eventually;
 use headwater_harness::sse::Event;
-use headwater_node::config::Routing;
+use headwater_node_server::config::Routing;
 
 /// Appends to a text stream, one record each.
 const HOSTILE: &[&[u8]] = &[

@@ -3,7 +3,7 @@
 use crate::harness::{NODES, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, ensure};
-use headwater_node::config::Routing;
+use headwater_node_server::config::Routing;
 
 #[test]
 fn data_that_could_run_a_script_is_sandboxed() {

@@ -4,7 +4,7 @@ use crate::harness::{CLIENT_PORT, Cluster, NODES, sleep_ms, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::raw::request;
-use headwater_node::config::Routing;
+use headwater_node_server::config::Routing;
 
 const MIB: usize = 1 << 20;
 

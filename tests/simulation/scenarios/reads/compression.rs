@@ -3,7 +3,7 @@
 use crate::harness::{CLIENT_PORT, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, ensure};
-use headwater_node::config::Routing;
+use headwater_node_server::config::Routing;
 
 #[test]
 fn each_coding_is_a_separate_variant() {

@@ -8,8 +8,8 @@ use base64::engine::general_purpose::STANDARD;
 use headwater_harness::Response;
 use headwater_harness::openapi::{Description, Seen};
 use headwater_harness::sse::Events;
-use headwater_node::config::Routing;
-use headwater_node::http::time;
+use headwater_node_protocol::time;
+use headwater_node_server::config::Routing;
 use serde_json::{Value, json};
 use std::time::Duration;
 

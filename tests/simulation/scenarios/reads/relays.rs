@@ -10,7 +10,7 @@ use headwater_harness::Response;
 use headwater_harness::raw::request;
 use headwater_harness::sse::Events;
 use headwater_metadata::NodeId;
-use headwater_node::config::Routing;
+use headwater_node_server::config::Routing;
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -5,7 +5,7 @@ use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use futures_util::future::{join_all, try_join_all};
 use headwater_harness::Response;
-use headwater_node::config::Routing;
+use headwater_node_server::config::Routing;
 use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::Instant;

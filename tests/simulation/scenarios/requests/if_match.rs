@@ -5,7 +5,7 @@ use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
 use headwater_harness::Response;
-use headwater_node::config::Routing;
+use headwater_node_server::config::Routing;
 
 const OWNER: u64 = 1;
 /// Has no slots.

@@ -9,7 +9,7 @@ use headwater_harness::http::Request;
 use headwater_harness::load::Shape;
 use headwater_harness::wait::WAIT_TIMEOUT;
 use headwater_harness::{eventually, scale};
-use headwater_node::Exit;
+use headwater_node_api::Exit;
 use headwater_store::testing::{Fault, Op};
 use serde_json::json;
 use std::cell::Cell;

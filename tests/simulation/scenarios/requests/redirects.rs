@@ -5,7 +5,7 @@ use crate::harness::{Cluster, client_url, machine, next, url};
 use crate::scenarios::protocol::common::{other_than, placed_stream, start, start_with};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
-use headwater_node::config::Routing;
+use headwater_node_server::config::Routing;
 use std::time::Duration;
 
 #[test]

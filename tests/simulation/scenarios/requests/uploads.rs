@@ -4,7 +4,7 @@ use crate::harness::{ADMIN_PORT, BINARY, CLIENT_PORT, Cluster, Socket, url};
 use crate::scenarios::scenario;
 use anyhow::Result;
 use bytes::Bytes;
-use headwater_node::config::Routing;
+use headwater_node_server::config::Routing;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use hyper::client::conn::http2;

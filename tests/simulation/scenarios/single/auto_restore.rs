@@ -4,7 +4,7 @@ use crate::harness::{Cluster, Container, Wal, Writer, machine, sleep_ms, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Result, ensure};
 use headwater_env::sim::Offsets;
-use headwater_node::Exit;
+use headwater_node_api::Exit;
 use headwater_node_archive::{Archive, current_cluster};
 use headwater_store::testing::{Fault, Op};
 use http::Method;

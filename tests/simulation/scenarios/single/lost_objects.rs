@@ -4,7 +4,7 @@ use super::auto_restore::{deploy_first, with_first};
 use crate::harness::{Cluster, Container, StoreLocation, Wal, machine, sleep_ms, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Context, Result, ensure};
-use headwater_node::Exit;
+use headwater_node_api::Exit;
 use headwater_node_archive::current_cluster;
 use headwater_store::testing::{Fault, Op};
 use object_store::ObjectStoreExt;

@@ -6,7 +6,7 @@ use crate::harness::{
 };
 use crate::scenarios::scenario_on;
 use anyhow::{Result, ensure};
-use headwater_node::Exit;
+use headwater_node_api::Exit;
 use headwater_store::testing::{Fault, Op};
 use object_store::ObjectStoreExt;
 use std::time::Duration;

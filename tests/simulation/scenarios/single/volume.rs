@@ -4,7 +4,7 @@ use super::auto_restore::{deploy_first, expect_refusal, restores, with_first};
 use crate::harness::{ADMIN_PORT, Cluster, Container, Damage, Wal, machine, sleep_ms, url};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result, ensure};
-use headwater_node::Exit;
+use headwater_node_api::Exit;
 use headwater_store::testing::{Fault, Op};
 use http::Method;
 use object_store::ObjectStoreExt;

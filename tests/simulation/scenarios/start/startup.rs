@@ -3,8 +3,9 @@
 use crate::harness::{Cluster, run, until};
 use headwater_env::sim::Offsets;
 use headwater_metadata::{Needs, NodeId};
-use headwater_node::Exit;
-use headwater_node::node::{BelongError, NodeError, Phase, SessionError};
+use headwater_node_api::Exit;
+use headwater_node_api::Phase;
+use headwater_node_server::{BootstrapError, NodeError, SessionError};
 use headwater_raft::DirError;
 use headwater_store::testing::{Fault, Op};
 use headwater_store::{StoreError, layout};
@@ -39,7 +40,7 @@ fn directory_of_another_node_is_refused() {
         // On the machine of node 1, where its directory is.
         let env = cluster.world.env("n1");
         let store = cluster.store(&env);
-        let Err(why) = headwater_node::node::Node::start(config, env, Some(store)).await else {
+        let Err(why) = headwater_node_server::Node::start(config, env, Some(store)).await else {
             panic!("the node started");
         };
         assert!(why.to_string().contains("belongs to node 1, this is node 7"), "{why}");
@@ -58,7 +59,7 @@ fn foreign_store_error_names_both_clusters() {
         let theirs = other.parts(1).metadata.status().cluster;
         cluster.objects = other.objects.clone();
         let why = refused(&mut cluster, 1).await;
-        assert!(matches!(why, NodeError::Belong(BelongError::TwoClusters { .. })), "{why}");
+        assert!(matches!(why, NodeError::Belong(BootstrapError::TwoClusters { .. })), "{why}");
         for id in [own, theirs] {
             assert!(why.to_string().contains(&id.to_string()), "{id} is missing: {why}");
         }
@@ -73,7 +74,7 @@ fn an_emptied_store_is_refused() {
         cluster.kill(1);
         cluster.objects = Default::default();
         let why = refused(&mut cluster, 1).await;
-        assert!(matches!(why, NodeError::Belong(BelongError::StoreWithoutCluster(_))), "{why}");
+        assert!(matches!(why, NodeError::Belong(BootstrapError::StoreWithoutCluster(_))), "{why}");
     });
 }
 
@@ -83,7 +84,7 @@ fn joining_needs_the_clusters_store() {
     run(async {
         let mut cluster = Cluster::new(16);
         let why = refused(&mut cluster, 2).await;
-        assert!(matches!(why, NodeError::Belong(BelongError::NobodyFounded)), "{why}");
+        assert!(matches!(why, NodeError::Belong(BootstrapError::NobodyFounded)), "{why}");
     });
 }
 

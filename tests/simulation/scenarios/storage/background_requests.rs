@@ -1,7 +1,7 @@
 //! The store requests of commits, compaction, archiving and garbage collection.
 
 use crate::harness::{Cluster, run};
-use headwater_node::stream::Append;
+use headwater_node_stream::Append;
 use headwater_store::testing::Faults;
 use std::time::Duration;
 use tokio::task::JoinSet;

@@ -7,7 +7,7 @@ use headwater_metadata::{
     Answer, Command, CreateStream, Expiry, NodeId, ObjectKey, Outcome, Position, Run, Session, SessionState,
     StreamEpoch,
 };
-use headwater_node::node::Phase;
+use headwater_node_api::Phase;
 use headwater_store::layout;
 use headwater_store::testing::{Fault, Faults, Gate, Op};
 use http::{Method, StatusCode};

@@ -13,7 +13,7 @@ use headwater_harness::load::{Load, Shape};
 use headwater_harness::tenant::Tenant;
 use headwater_harness::{Admin, Client};
 use headwater_metadata::NodeId;
-use headwater_node::config::ServeConfig;
+use headwater_node_server::config::ServeConfig;
 use headwater_store::testing::{Fault as StoreFault, Gate, Op};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -17,7 +17,7 @@ use futures_util::future::try_join_all;
 use headwater_env::sim::Offsets;
 use headwater_harness::chaos::Random;
 use headwater_harness::{Client, wait_until};
-use headwater_node::config::Routing;
+use headwater_node_server::config::Routing;
 use http::Method;
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
