@@ -3,6 +3,7 @@
 use crate::harness::*;
 use headwater_env::sim::World;
 use headwater_metadata::{Answer, Command, Needs, NodeId, Outcome, sha256};
+use headwater_node_transport::PeerError;
 use headwater_raft::*;
 use http_body_util::{BodyExt, Full};
 use std::time::Duration;
@@ -123,8 +124,8 @@ fn members_reconnect_after_all_addresses_change() {
 fn wrong_secret_or_cluster_is_rejected() {
     run(async {
         let world = World::new(6);
-        let (_nodes, setup) = three(&world, |options| options.secret = b"right".to_vec()).await;
-        let wrong = Setup { change: |options| options.secret = b"wrong".to_vec(), ..setup.clone() };
+        let (_nodes, setup) = bootstrap_with(&world, 3, Setup { secret: "right", ..Setup::default() }).await;
+        let wrong = Setup { secret: "wrong", ..setup.clone() };
         let error = start_bare(&world, "n4", &wrong).await.err().unwrap().to_string();
         assert!(error.contains("secret"), "{error}");
         let foreign = Setup { cluster: Some(ClusterId(5)), ..setup.clone() };
@@ -161,7 +162,7 @@ fn join_without_a_leader_names_the_cause() {
     run(async {
         let world = World::new(18);
         let (_nodes, setup) =
-            bootstrap(&world, 2, |options| options.join_deadline = Duration::from_secs(15)).await;
+            bootstrap(&world, 2, |settings| settings.join_deadline = Duration::from_secs(15)).await;
         for name in ["n1", "n2"] {
             world.kill(name);
         }
@@ -204,7 +205,7 @@ fn wiped_node_rejoins_as_a_new_member() {
 fn lost_member_is_removed_after_its_successors_promotion() {
     run(async {
         let world = World::new(17);
-        let (mut nodes, setup) = three(&world, |options| options.voters = 5).await;
+        let (mut nodes, setup) = three(&world, |settings| settings.voters = 5).await;
         let old = nodes.pop().unwrap().metadata.me();
         world.kill("n3");
         world.disk("n3").wipe();
@@ -251,15 +252,15 @@ fn forwarded_request_arrives_unchanged() {
         let body =
             Full::new(bytes::Bytes::from_static(b"body")).map_err(|never| match never {}).boxed_unsync();
         let request = http::Request::post("http://elsewhere/a%20b?x=%2F&y").body(body).unwrap();
-        let response = nodes[0].metadata.forward(NodeId(2), request).await.unwrap();
+        let response = nodes[0].forward(NodeId(2), request).await.unwrap();
         assert_eq!(&response.into_body().collect().await.unwrap().to_bytes()[..], b"body");
         assert_eq!(*nodes[1].hooks.forwards.lock().unwrap(), ["/a%20b?x=%2F&y"]);
         world.kill("n2");
         let body = Full::new(bytes::Bytes::new()).map_err(|never| match never {}).boxed_unsync();
-        let error = nodes[0].metadata.forward(NodeId(2), http::Request::new(body)).await.unwrap_err();
+        let error = nodes[0].forward(NodeId(2), http::Request::new(body)).await.unwrap_err();
         assert!(matches!(error, PeerError::NotSent { .. } | PeerError::Broken { .. }), "{error}");
         let body = Full::new(bytes::Bytes::new()).map_err(|never| match never {}).boxed_unsync();
-        let error = nodes[0].metadata.forward(NodeId(9), http::Request::new(body)).await.unwrap_err();
+        let error = nodes[0].forward(NodeId(9), http::Request::new(body)).await.unwrap_err();
         assert!(matches!(error, PeerError::UnknownNode(NodeId(9))));
     });
 }

@@ -4,7 +4,7 @@
 use crate::harness::{Node, Setup, assert_converged, create, logging, run, start, start_bare, until};
 use headwater_env::sim::World;
 use headwater_metadata::*;
-use headwater_raft::{ConsistencyStatus, Options};
+use headwater_raft::{ConsistencyStatus, Settings};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -47,7 +47,7 @@ async fn cluster_with_policy(
     world: &World,
     names: &[&str],
     divergent: &str,
-    change: fn(&mut Options),
+    change: fn(&mut Settings),
 ) -> Vec<Node> {
     logging();
     let placement = |name: &str| if name == divergent { last } else { first };
@@ -149,10 +149,10 @@ fn snapshot_of_a_divergent_leader_is_rejected() {
     run(async {
         let world = World::new(703);
         // Consistency checks are rare enough that the divergent member stays leader for a while.
-        let change = |options: &mut Options| {
-            options.evict_after = Duration::from_secs(600);
-            options.snapshot_every = 10;
-            options.keep_entries = 2;
+        let change = |settings: &mut Settings| {
+            settings.evict_after = Duration::from_secs(600);
+            settings.snapshot_every = 10;
+            settings.keep_entries = 2;
         };
         let mut nodes = cluster_with_policy(&world, &["n1", "n2", "n3", "n4"], "n1", change).await;
         assert_converged(&nodes.iter().collect::<Vec<_>>()).await;
@@ -351,9 +351,9 @@ mod fencing {
     fn snapshot_can_arrive_during_a_repair() {
         run(async {
             let world = World::new(714);
-            let small = |options: &mut Options| {
-                options.snapshot_every = 20;
-                options.keep_entries = 2;
+            let small = |settings: &mut Settings| {
+                settings.snapshot_every = 20;
+                settings.keep_entries = 2;
             };
             let nodes = cluster_with_policy(&world, &["n41", "n42", "n43"], "", small).await;
             assert!(nodes[0].is_leader());

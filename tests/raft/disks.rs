@@ -3,7 +3,7 @@
 
 use crate::harness::*;
 use headwater_env::sim::World;
-use headwater_raft::{Fatal, Options};
+use headwater_raft::{Fatal, Settings};
 use std::time::Duration;
 
 /// Cases: RFT-04.
@@ -46,13 +46,13 @@ fn full_disk_stops_only_its_member() {
     });
 }
 
-fn small(options: &mut Options) {
-    options.snapshot_every = 25;
-    options.keep_entries = 5;
+fn small(settings: &mut Settings) {
+    settings.snapshot_every = 25;
+    settings.keep_entries = 5;
 }
 
-fn evicting(options: &mut Options) {
-    options.evict = true;
+fn evicting(settings: &mut Settings) {
+    settings.evict = true;
 }
 
 /// The result of a run with slow disks.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 fn streams_that_reads_have_loaded_are_freed_while_the_log_is_idle() {
     run(async {
         let world = World::new(1);
-        let (nodes, _) = bootstrap(&world, 1, |options| options.snapshot_every = 1).await;
+        let (nodes, _) = bootstrap(&world, 1, |settings| settings.snapshot_every = 1).await;
         let metadata = &nodes[0].metadata;
         // Together they exceed the cache.
         let created = join_all((0..1_200).map(|n| metadata.propose(create(&format!("/{n:04000}"))))).await;

@@ -3,6 +3,8 @@
 use headwater_env::BoxFuture;
 use headwater_env::sim::World;
 use headwater_metadata::*;
+use headwater_node_peer::{ClusterPeers, Peers};
+use headwater_node_transport::{self as transport, Body, PeerError, Service, Transport};
 use headwater_raft::*;
 use http_body_util::{BodyExt, Full};
 use std::collections::BTreeMap;
@@ -39,11 +41,17 @@ pub struct RecordingHooks {
     pub forwards: Mutex<Vec<String>>,
 }
 
-impl Hooks for RecordingHooks {
+impl Callbacks for RecordingHooks {
     fn policy_arrived(&self, digest: Digest, _: &bytes::Bytes) {
         self.policies.lock().unwrap().push(digest);
     }
 
+    fn addresses(&self) -> BoxFuture<'_, Vec<String>> {
+        Box::pin(async { Vec::new() })
+    }
+}
+
+impl RecordingHooks {
     fn serve_forward(
         &self,
         request: http::Request<hyper::body::Incoming>,
@@ -66,12 +74,24 @@ pub struct Node {
     pub session: Session,
 }
 
+impl Node {
+    /// Forwards a client request to another node.
+    pub async fn forward(
+        &self,
+        node: NodeId,
+        request: http::Request<Body>,
+    ) -> Result<http::Response<Body>, PeerError> {
+        ClusterPeers::new(self.metadata.clone()).forward(node, request).await
+    }
+}
+
 /// How to start a member.
 #[derive(Clone)]
 pub struct Setup {
     pub cluster: Option<ClusterId>,
     pub join: Vec<String>,
-    pub change: fn(&mut Options),
+    pub change: fn(&mut Settings),
+    pub secret: &'static str,
     pub port: u16,
     pub placement: fn() -> Arc<dyn Placement>,
 }
@@ -82,6 +102,7 @@ impl Default for Setup {
             cluster: None,
             join: vec!["n1:4637".to_owned()],
             change: |_| {},
+            secret: "",
             port: 4637,
             placement: || Arc::new(NativePlacement),
         }
@@ -99,7 +120,7 @@ pub fn info(name: &str) -> NodeInfo {
         labels: BTreeMap::new(),
         engine: Digest([1; 32]),
         protocol: 1,
-        wal: WalForm::Objects,
+        wal: WalFormat::Objects,
         lock: LockIdentity { boot: "sim".to_owned(), device: 1, inode: 1 },
         evict_after: Duration::from_secs(5),
     }
@@ -120,13 +141,25 @@ pub async fn start_bare(
         }
     }
     let listen = format!("0.0.0.0:{}", setup.port).parse().unwrap();
-    let mut options = Options::new(listen);
-    options.advertise = Some(format!("{name}:{}", setup.port));
-    options.join = setup.join.clone();
-    (setup.change)(&mut options);
+    let mut settings = Settings::new(listen);
+    settings.advertise = Some(format!("{name}:{}", setup.port));
+    settings.join = setup.join.clone();
+    (setup.change)(&mut settings);
     let hooks = Arc::new(RecordingHooks::default());
     let epoch = env.now_ms();
-    let metadata = Metadata::start(dir, options, epoch, env, (setup.placement)(), hooks.clone()).await?;
+
+    let transport_settings = transport::Settings {
+        secret: setup.secret.into(),
+        auth_timeout: settings.evict_after,
+        ..Default::default()
+    };
+    let transport = Transport::new(env.clone(), dir.begin_process(epoch)?, transport_settings);
+    for service in [Service::Rpc, Service::Forward] {
+        let hooks = hooks.clone();
+        transport.register(service, move |_, request| hooks.serve_forward(request));
+    }
+
+    let metadata = Metadata::open(dir, settings, transport, env, (setup.placement)(), hooks.clone()).await?;
     Ok((metadata, hooks, epoch))
 }
 
@@ -136,11 +169,11 @@ pub async fn start(world: &World, name: &str, setup: &Setup) -> Node {
     metadata.repair().await;
     let session = Session { node: node_id(name), epoch: Epoch(epoch) };
     let nonce = u128::from(epoch) << 64 | u128::from(session.node.0);
-    let mut options = Options::new("0.0.0.0:0".parse().unwrap());
-    (setup.change)(&mut options);
+    let mut settings = Settings::new("0.0.0.0:0".parse().unwrap());
+    (setup.change)(&mut settings);
     let engine = (setup.placement)().engine();
     let info =
-        NodeInfo { engine, protocol: metadata.protocol(), evict_after: options.evict_after, ..info(name) };
+        NodeInfo { engine, protocol: metadata.protocol(), evict_after: settings.evict_after, ..info(name) };
     let register = Register { session, nonce, continues: None, info };
     for _ in 0..10 {
         match metadata.register(register.clone()).await {
@@ -153,17 +186,22 @@ pub async fn start(world: &World, name: &str, setup: &Setup) -> Node {
 }
 
 /// Bootstraps a cluster of three voters.
-pub async fn three(world: &World, change: fn(&mut Options)) -> (Vec<Node>, Setup) {
+pub async fn three(world: &World, change: fn(&mut Settings)) -> (Vec<Node>, Setup) {
     bootstrap(world, 3, change).await
 }
 
 /// Bootstraps a cluster of `count` voters.
-pub async fn bootstrap(world: &World, count: usize, change: fn(&mut Options)) -> (Vec<Node>, Setup) {
+pub async fn bootstrap(world: &World, count: usize, change: fn(&mut Settings)) -> (Vec<Node>, Setup) {
+    bootstrap_with(world, count, Setup { change, ..Setup::default() }).await
+}
+
+/// Bootstraps a cluster of `count` voters that all have `setup`.
+pub async fn bootstrap_with(world: &World, count: usize, setup: Setup) -> (Vec<Node>, Setup) {
     logging();
-    let founding = Setup { join: Vec::new(), change, ..Setup::default() };
+    let founding = Setup { join: Vec::new(), ..setup.clone() };
     let first = start(world, "n1", &founding).await;
     let cluster = Some(first.metadata.status().cluster);
-    let joining = Setup { cluster, change, ..Setup::default() };
+    let joining = Setup { cluster, ..setup };
     let mut nodes = vec![first];
     for number in 2..=count {
         nodes.push(start(world, &format!("n{number}"), &joining).await);

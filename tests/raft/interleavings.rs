@@ -3,7 +3,7 @@
 use crate::harness::*;
 use headwater_env::sim::World;
 use headwater_metadata::{Command, SessionState};
-use headwater_raft::Options;
+use headwater_raft::Settings;
 use std::time::Duration;
 
 /// Cases: ATT-02a.
@@ -26,7 +26,7 @@ fn wiped_voter_does_not_vote() {
         world.heal(&names[lags], &names[wiped]);
         let behind = nodes.remove(lags);
         drop(nodes);
-        let short = |options: &mut Options| options.join_deadline = Duration::from_secs(30);
+        let short = |settings: &mut Settings| settings.join_deadline = Duration::from_secs(30);
         let joining = Setup { change: short, ..setup.clone() };
         let joined = start_bare(&world, &names[wiped], &joining).await;
         assert!(joined.is_err(), "two members without the entry formed a quorum");
@@ -49,9 +49,9 @@ fn new_leader_reads_only_after_committing() {
     run(async {
         for seed in 0..headwater_harness::scale("HEADWATER_SEEDS", 2, 10) {
             let world = World::new(710 + seed);
-            let change = |options: &mut Options| {
-                options.evict = true;
-                options.evict_after = Duration::from_secs(3);
+            let change = |settings: &mut Settings| {
+                settings.evict = true;
+                settings.evict_after = Duration::from_secs(3);
             };
             let (mut nodes, _) = three(&world, change).await;
             let old = nodes.remove(leader(&nodes));

@@ -4,7 +4,8 @@
 use crate::harness::*;
 use headwater_env::sim::World;
 use headwater_metadata::{Candidate, Choice, Command, Digest, Needs, NodeId, Placement, Subject, sha256};
-use headwater_raft::{Options, PeerError};
+use headwater_node_transport::PeerError;
+use headwater_raft::Settings;
 use http_body_util::{BodyExt, Full};
 use std::cell::Cell;
 use std::sync::Arc;
@@ -71,9 +72,9 @@ fn unreachable_member_stays_a_learner() {
     run(async {
         let world = World::new(504);
         let (nodes, setup) = three(&world, |_| {}).await;
-        let wrong = |options: &mut Options| {
-            options.advertise = Some("nowhere:1".to_owned());
-            options.join_deadline = Duration::from_secs(15);
+        let wrong = |settings: &mut Settings| {
+            settings.advertise = Some("nowhere:1".to_owned());
+            settings.join_deadline = Duration::from_secs(15);
         };
         let joined =
             start_bare(&world, "n4", &crate::harness::Setup { change: wrong, ..setup.clone() }).await;
@@ -92,9 +93,9 @@ fn unreachable_member_stays_a_learner() {
     });
 }
 
-fn evicting(options: &mut Options) {
-    options.evict = true;
-    options.evict_after = Duration::from_secs(1);
+fn evicting(settings: &mut Settings) {
+    settings.evict = true;
+    settings.evict_after = Duration::from_secs(1);
 }
 
 /// Creates streams through a member until `stop` is set. Returns the highest latency.
@@ -277,9 +278,9 @@ fn megabytes() -> u64 {
 fn snapshot_transfer_resumes_after_a_reset() {
     run(async {
         let world = World::new(505);
-        let small = |options: &mut Options| {
-            options.snapshot_every = 10;
-            options.keep_entries = 2;
+        let small = |settings: &mut Settings| {
+            settings.snapshot_every = 10;
+            settings.keep_entries = 2;
         };
         let (mut nodes, setup) = three(&world, small).await;
         let needed = nodes[2].metadata.status().last_log;
@@ -390,9 +391,9 @@ fn moving_a_node_keeps_the_quorum() {
         for (count, moves, voters) in [(1, 0, 3), (1, 0, 1), (2, 0, 3), (2, 1, 3)] {
             for later in [0, 1] {
                 let world = World::new(511);
-                let change: fn(&mut Options) = match voters {
-                    1 => |options: &mut Options| options.voters = 1,
-                    _ => |_: &mut Options| {},
+                let change: fn(&mut Settings) = match voters {
+                    1 => |settings: &mut Settings| settings.voters = 1,
+                    _ => |_: &mut Settings| {},
                 };
                 let (nodes, setup) = bootstrap(&world, count, change).await;
                 let old = &nodes[moves];
@@ -469,15 +470,15 @@ fn forwarding_to_a_vanished_peer_times_out() {
         };
         world.cut("n1", "n2");
         let started_at = tokio::time::Instant::now();
-        let forwarded = nodes[0].metadata.forward(NodeId(2), request()).await;
+        let forwarded = nodes[0].forward(NodeId(2), request()).await;
         assert!(matches!(forwarded, Err(PeerError::NotSent { .. } | PeerError::Broken { .. })));
         assert!(started_at.elapsed() < Duration::from_secs(12), "{:?}", started_at.elapsed());
         world.heal("n1", "n2");
         // An open connection stalls before the response.
-        nodes[0].metadata.forward(NodeId(2), request()).await.unwrap();
+        nodes[0].forward(NodeId(2), request()).await.unwrap();
         world.cut_one_way("n2", "n1");
         let started_at = tokio::time::Instant::now();
-        let forwarded = nodes[0].metadata.forward(NodeId(2), request()).await;
+        let forwarded = nodes[0].forward(NodeId(2), request()).await;
         assert!(matches!(forwarded, Err(PeerError::Broken { .. })));
         assert!(started_at.elapsed() < Duration::from_secs(12), "{:?}", started_at.elapsed());
     });

@@ -4,12 +4,12 @@
 use crate::harness::*;
 use headwater_env::sim::{Offsets, World};
 use headwater_metadata::{Command, Session, SessionState};
-use headwater_raft::{Metadata, Options, StoreHealth};
+use headwater_raft::{Metadata, Settings, StoreHealth};
 use std::time::Duration;
 
-fn evicting(options: &mut Options) {
-    options.evict = true;
-    options.evict_after = Duration::from_secs(3);
+fn evicting(settings: &mut Settings) {
+    settings.evict = true;
+    settings.evict_after = Duration::from_secs(3);
 }
 
 /// The lease duration under `evicting`.
@@ -162,9 +162,9 @@ fn set_partition(world: &World, node: &Node, others: &[&Node], cut: bool) {
 fn rejoining_leader_evicts_no_session() {
     run(async {
         let world = World::new(608);
-        let change: fn(&mut Options) = |options| {
-            evicting(options);
-            options.evict_after = Duration::from_secs(5);
+        let change: fn(&mut Settings) = |settings| {
+            evicting(settings);
+            settings.evict_after = Duration::from_secs(5);
         };
         let (nodes, _) = three(&world, change).await;
         until(|| nodes.iter().all(holds)).await;
@@ -411,9 +411,9 @@ fn lone_leader_distrusts_its_own_clock() {
 fn leader_with_a_longer_timeout_has_no_lease_past_eviction() {
     run(async {
         let world = World::new(607);
-        let long: fn(&mut Options) = |options| {
-            evicting(options);
-            options.evict_after = Duration::from_secs(30);
+        let long: fn(&mut Settings) = |settings| {
+            evicting(settings);
+            settings.evict_after = Duration::from_secs(30);
         };
         let leader = start(&world, "n1", &Setup { join: Vec::new(), change: long, ..Setup::default() }).await;
         let cluster = Some(leader.metadata.status().cluster);
@@ -440,9 +440,9 @@ fn leader_with_a_longer_timeout_has_no_lease_past_eviction() {
 fn eviction_uses_the_timeout_of_the_session() {
     run(async {
         let world = World::new(610);
-        let (nodes, setup) = three(&world, |options| {
-            evicting(options);
-            options.evict_after = Duration::from_secs(30);
+        let (nodes, setup) = three(&world, |settings| {
+            evicting(settings);
+            settings.evict_after = Duration::from_secs(30);
         })
         .await;
         let short = start(&world, "n4", &Setup { change: evicting, ..setup }).await;
@@ -462,9 +462,9 @@ fn eviction_uses_the_timeout_of_the_session() {
 fn leader_lateness_uses_its_own_timeout() {
     run(async {
         let world = World::new(611);
-        let long: fn(&mut Options) = |options| {
-            evicting(options);
-            options.evict_after = Duration::from_secs(30);
+        let long: fn(&mut Settings) = |settings| {
+            evicting(settings);
+            settings.evict_after = Duration::from_secs(30);
         };
         // Fail points are global to the process, so the leader has its own node id.
         let leader =

@@ -176,7 +176,7 @@ fn calls_without_a_quorum_fail_within_their_deadline() {
 fn oversized_command_is_rejected_before_sequencing() {
     run(async {
         let world = World::new(405);
-        let (nodes, _) = three(&world, |options| options.entry_limit = 4_096).await;
+        let (nodes, _) = three(&world, |settings| settings.entry_limit = 4_096).await;
         let name = format!("/{}", "x".repeat(5_000));
         let refused = nodes[1].metadata.propose(create(&name)).await;
         assert!(matches!(refused, Err(ProposeError::TooLarge { limit: 4_096, .. })), "{refused:?}");
@@ -194,7 +194,7 @@ fn trace(seed: u64) -> Vec<(u128, u64, u64, bool)> {
     run(async {
         let started_at = tokio::time::Instant::now();
         let world = World::new(seed);
-        let (mut nodes, setup) = three(&world, |options| options.snapshot_every = 20).await;
+        let (mut nodes, setup) = three(&world, |settings| settings.snapshot_every = 20).await;
         let mut seen = Vec::new();
         for round in 0..30 {
             let outcome = nodes[round % 3].metadata.propose(create(&format!("/{round}"))).await;

@@ -1,12 +1,13 @@
 //! Raft members on real disks and sockets, with a multi-threaded runtime.
 
-use crate::harness::{RecordingHooks, create, info, logging};
-use headwater_env::Env;
+use crate::harness::{create, info, logging};
+use headwater_env::{BoxFuture, Env};
 use headwater_metadata::{
     Candidate, Choice, Command, Digest, Epoch, Needs, NodeId, Placement, Register, Session, Subject, View,
     sha256,
 };
-use headwater_raft::{ClusterId, DataDir, Hooks, Metadata, Options, RegisterError};
+use headwater_node_transport::{self as transport, Transport};
+use headwater_raft::{Callbacks, ClusterId, DataDir, Metadata, RegisterError, Settings};
 use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
@@ -33,18 +34,15 @@ impl Placement for BlockingPlacement {
 /// Compiles slowly.
 struct SlowCompiler(Arc<BlockingPlacement>);
 
-impl Hooks for SlowCompiler {
+impl Callbacks for SlowCompiler {
     fn policy_arrived(&self, _: Digest, _: &bytes::Bytes) {
         std::thread::sleep(Duration::from_millis(300));
         *self.0.compiled.lock().unwrap() = true;
         self.0.changed.notify_all();
     }
 
-    fn serve_forward(
-        &self,
-        request: http::Request<hyper::body::Incoming>,
-    ) -> headwater_env::BoxFuture<'static, http::Response<headwater_raft::Body>> {
-        RecordingHooks::default().serve_forward(request)
+    fn addresses(&self) -> BoxFuture<'_, Vec<String>> {
+        Box::pin(async { Vec::new() })
     }
 }
 
@@ -55,14 +53,16 @@ async fn member(root: &Path, id: u64, cluster: Option<ClusterId>, join: Vec<Stri
         Some(cluster) => dir.belong(cluster).unwrap(),
         None => drop(dir.found().unwrap()),
     }
-    let mut options = Options::new("127.0.0.1:0".parse().unwrap());
-    options.join = join;
-    options.snapshot_every = 60;
-    options.keep_entries = 10;
+    let mut settings = Settings::new("127.0.0.1:0".parse().unwrap());
+    settings.join = join;
+    settings.snapshot_every = 60;
+    settings.keep_entries = 10;
     let waiting = Arc::new(BlockingPlacement::default());
     let epoch = env.now_ms();
     let hooks = Arc::new(SlowCompiler(waiting.clone()));
-    let metadata = Metadata::start(dir, options, epoch, env, waiting, hooks).await.unwrap();
+    let transport =
+        Transport::new(env.clone(), dir.begin_process(epoch).unwrap(), transport::Settings::default());
+    let metadata = Metadata::open(dir, settings, transport, env, waiting, hooks).await.unwrap();
     let session = Session { node: NodeId(id), epoch: Epoch(epoch) };
     let register =
         Register { session, nonce: u128::from(id), continues: None, info: info(&format!("n{id}")) };

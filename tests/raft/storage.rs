@@ -6,9 +6,9 @@ use headwater_raft::*;
 use std::path::PathBuf;
 use std::time::Duration;
 
-fn small(options: &mut Options) {
-    options.snapshot_every = 100;
-    options.keep_entries = 10;
+fn small(settings: &mut Settings) {
+    settings.snapshot_every = 100;
+    settings.keep_entries = 10;
 }
 
 async fn fill(node: &Node, prefix: &str, count: usize) {
@@ -65,7 +65,7 @@ fn members_restart_after_compaction() {
 fn log_is_compacted_by_size() {
     run(async {
         let world = World::new(112);
-        let (nodes, setup) = three(&world, |options| options.snapshot_bytes = 100_000).await;
+        let (nodes, setup) = three(&world, |settings| settings.snapshot_bytes = 100_000).await;
         let long = "x".repeat(4_000);
         fill(&nodes[0], &long, 100).await;
         until(|| nodes.iter().all(|node| node.metadata.status().purged > Some(50))).await;
@@ -190,9 +190,9 @@ fn reset_during_install_leaves_the_snapshot_intact() {
 fn snapshot_catch_up_completes_under_load() {
     run(async {
         let world = World::new(110);
-        let (nodes, setup) = three(&world, |options| {
-            options.snapshot_every = 10;
-            options.keep_entries = 2;
+        let (nodes, setup) = three(&world, |settings| {
+            settings.snapshot_every = 10;
+            settings.keep_entries = 2;
         })
         .await;
         fill(&nodes[0], "a", 50).await;
@@ -223,9 +223,9 @@ fn slow_first_snapshot_does_not_fail_the_join() {
         let (nodes, setup) = three(&world, small).await;
         fill(&nodes[0], "a", 300).await;
         until(|| nodes.iter().all(|node| node.metadata.status().purged.is_some())).await;
-        let change = |options: &mut Options| {
-            small(options);
-            options.join_deadline = Duration::from_secs(5);
+        let change = |settings: &mut Settings| {
+            small(settings);
+            settings.join_deadline = Duration::from_secs(5);
         };
         world.disk("n4").set_slow(Duration::from_secs(4));
         let fourth = start(&world, "n4", &Setup { change, ..setup }).await;
@@ -554,9 +554,9 @@ fn crashes_under_load_lose_no_acknowledged_entry() {
 #[test]
 fn member_restarts_after_a_power_cut_at_any_flush() {
     run(async {
-        fn tiny(options: &mut Options) {
-            options.snapshot_every = 12;
-            options.keep_entries = 3;
+        fn tiny(settings: &mut Settings) {
+            settings.snapshot_every = 12;
+            settings.keep_entries = 3;
         }
         for at in (0..30).step_by(2) {
             let world = World::new(300 + at);

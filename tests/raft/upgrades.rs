@@ -29,9 +29,9 @@ fn with_fault<T>(name: &str, work: impl Future<Output = T>) -> impl Future<Outpu
     }
 }
 
-fn short_log(options: &mut Options) {
-    options.snapshot_every = 30;
-    options.keep_entries = 5;
+fn short_log(settings: &mut Settings) {
+    settings.snapshot_every = 30;
+    settings.keep_entries = 5;
 }
 
 async fn blockers(node: &Node) -> String {
@@ -170,7 +170,7 @@ fn old_builds_are_refused_and_lagging_new_builds_catch_up() {
 fn no_member_joins_between_the_check_and_the_upgrade() {
     run_scoped(async |world| {
         let (nodes, setup) = with_fault(OLD_CLUSTER, three(world, |_| {})).await;
-        let setup = Setup { change: |options| options.join_deadline = Duration::from_secs(2), ..setup };
+        let setup = Setup { change: |settings| settings.join_deadline = Duration::from_secs(2), ..setup };
         let join = with_fault(OLD_BUILD, start_bare(world, "n4", &setup));
         let (finalized, joined) = finalize_during(&nodes[1], join).await;
         assert_eq!(finalized, Ok(LATEST));

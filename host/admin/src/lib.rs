@@ -5,7 +5,6 @@
 
 mod access;
 mod body;
-pub mod compat;
 mod dashboard;
 mod deadline;
 mod diagnosis;

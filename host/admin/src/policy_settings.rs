@@ -135,11 +135,10 @@ async fn check_rules(state: &AdminState, policy: Digest, config: &Config) -> Res
     }
 
     let config = config.clone();
-    let checked =
-        run_validation(state, move |policies, _, _| match policies.trial_configured(policy, &config) {
-            Ok(trial) => rules::check(&trial, &config),
-            Err(_) => Ok(()),
-        });
+    let checked = run_validation(state, move |policies, _, _| match policies.trial(policy, &config) {
+        Ok(trial) => rules::check(&trial, &config),
+        Err(_) => Ok(()),
+    });
     checked
         .await?
         .map_err(|error| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, format!("invalid rules: {error}")))
@@ -154,7 +153,7 @@ pub async fn warnings(state: &AdminState, policy: Digest, config: &Config) -> Ve
     let policies = state.policies.clone();
     let config = config.clone();
     let evaluation = state.controller.evaluate(&view, move |view, _| {
-        let trial = policies.trial_configured(policy, &config).ok()?;
+        let trial = policies.trial(policy, &config).ok()?;
         let mut warnings = trial.warnings(&view.candidates(trial.description().needs));
         if trial.description().name == "rules" {
             warnings.extend(rules::hidden_routes(&trial, &config));

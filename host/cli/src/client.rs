@@ -1,7 +1,5 @@
 //! The admin API client. It follows no redirects, and never repeats a request that may have had an effect.
 
-pub use crate::compat::Answer;
-
 use crate::credentials::{CaArgs, file_token, variable_token};
 use crate::output::format::sanitize;
 use crate::remedy;

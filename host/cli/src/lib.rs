@@ -16,7 +16,6 @@ mod bench;
 pub mod capture;
 pub mod client;
 mod cluster;
-mod compat;
 mod confirm;
 mod copy;
 mod credentials;

@@ -7,8 +7,6 @@ use headwater_node_stream::StreamLoad;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub use crate::compat::Left;
-
 /// A planned transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {

@@ -17,7 +17,6 @@
 
 pub mod assignment;
 mod auto_rebalance;
-mod compat;
 mod drain;
 mod erasure;
 mod evaluate;

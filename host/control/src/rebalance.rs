@@ -15,8 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-pub use crate::compat::NotPlanned;
-
 /// How long to wait for a transfer. After that it stays pending until its source releases the stream.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -129,7 +129,7 @@ fn route_coverage(policies: &Policies, view: &View) -> Result<Option<RouteCovera
         return Ok(None);
     }
 
-    let trial = policies.trial_configured(digest, config).map_err(|error| error.to_string())?;
+    let trial = policies.trial(digest, config).map_err(|error| error.to_string())?;
     RouteCoverage::new(&trial, config).map_err(|error| error.to_string())
 }
 

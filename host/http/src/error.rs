@@ -285,6 +285,7 @@ impl Problem {
                 Problem { code: "no-candidate", ..Problem::unavailable(text, Duration::from_secs(1)) }
             }
             StreamError::OutcomeUnknown(_) => Problem::outcome_unknown(text).owner_is_leaving(method),
+            StreamError::Quota(exceeded) => exceeded.clone().into(),
             StreamError::Moved(_) | StreamError::Fenced => {
                 Problem::unavailable(text, RETRY_AFTER).owner_is_leaving(method)
             }

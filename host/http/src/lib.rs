@@ -14,7 +14,6 @@ mod access;
 mod body;
 mod capacity;
 mod channel;
-pub mod compat;
 mod compression;
 mod conn;
 mod cors;

@@ -34,7 +34,6 @@ mod closing;
 #[doc(hidden)]
 pub mod codec;
 pub mod command;
-mod compat;
 mod contents;
 #[doc(hidden)]
 pub mod decision;
@@ -90,7 +89,6 @@ pub use canonical::{canonical_name, canonical_prefix, has_dot_segment};
 pub use closing::{CloseAfter, CloseOptions, CloseReasons, CloseTimer, CommitExtension, Renewal};
 pub use closing::{CloseReason, MAX_CLOSE_AFTER};
 pub use command::*;
-pub use compat::{Answered, NotSubscribed};
 #[doc(hidden)]
 pub use defaults::{Defaults, DefaultsExtension};
 pub use digest::{Digests, sha256};

@@ -289,8 +289,6 @@ pub enum WalFormat {
     Files,
 }
 
-pub use crate::compat::WalForm;
-
 /// Identifies a data directory's lock. Only one process at a time can hold a given lock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockIdentity {

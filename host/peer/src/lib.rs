@@ -5,7 +5,6 @@
 
 mod balance;
 mod client;
-pub mod compat;
 mod excerpt;
 mod page;
 mod peers;

@@ -3,8 +3,11 @@
 use bytes::Bytes;
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
 use headwater_guest_build::hostile::{Deed, Entry, When, component, hostile, module, world};
+use headwater_metadata::decision::Settings;
 use headwater_metadata::{Candidate, NodeId, Placement, StreamId, Subject};
-use headwater_policy::{Operation, Options, Ownership, Policies, builtin, digest_of, native_route};
+use headwater_policy::{
+    Operation, Options, Ownership, Policies, RouteRequest, builtin, digest_of, native_route,
+};
 use headwater_policy_sdk as sdk;
 use std::collections::BTreeMap;
 use std::hint::black_box;
@@ -12,7 +15,7 @@ use std::hint::black_box;
 fn policies() -> Policies {
     let policies = Policies::new(Options::default()).expect("engines");
     policies.prepare(builtin().0, Bytes::from_static(builtin().1)).expect("compiles");
-    policies.set_active(builtin().0).expect("ready");
+    policies.activate(builtin().0, &Settings::default()).expect("ready");
     policies
 }
 
@@ -21,8 +24,13 @@ fn route(c: &mut Criterion) {
     let here = NodeId(1);
     let owned = Ownership::Opened(NodeId(2));
     let mut group = c.benchmark_group("route");
-    group.bench_function("component", |b| {
-        b.iter(|| policies.route(black_box(here), Operation::Append, black_box(owned), |_| true))
+    group.bench_function("cached", |b| {
+        b.iter(|| {
+            policies
+                .route(RouteRequest::new(black_box(here), Operation::Append, black_box(owned), None), |_| {
+                    true
+                })
+        })
     });
     group.bench_function("native", |b| b.iter(|| native_route(black_box(here), black_box(owned))));
     group.finish();
@@ -128,12 +136,18 @@ fn worst(c: &mut Criterion) {
             b.iter(|| policies.place(digest, &subject, std::slice::from_ref(&candidate)))
         });
 
-        policies.set_active(with(make(Entry::Route))).expect("ready");
+        policies.activate(with(make(Entry::Route)), &Settings::default()).expect("ready");
         group.bench_function(BenchmarkId::new("route", name), |b| {
             b.iter(|| {
                 // Alternate with a successful call, so that the policy is not suspended.
-                policies.route(NodeId(1), Operation::Append, Ownership::Unplaced, |_| true);
-                policies.route(NodeId(3), Operation::Append, Ownership::Unplaced, |_| true)
+                policies.route(
+                    RouteRequest::new(NodeId(1), Operation::Append, Ownership::Unplaced, None),
+                    |_| true,
+                );
+                policies
+                    .route(RouteRequest::new(NodeId(3), Operation::Append, Ownership::Unplaced, None), |_| {
+                        true
+                    })
             })
         });
     }

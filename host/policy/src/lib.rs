@@ -24,7 +24,6 @@
 mod bindings;
 mod check;
 mod code;
-mod compat;
 mod config;
 mod console;
 mod context;
@@ -58,7 +57,6 @@ pub use check::{CheckError, Description, Report, check};
 #[doc(hidden)]
 pub use code::limit_compiler_memory;
 pub use code::{CompilationCache, compiler};
-pub use compat::{Kept, Lacking, Past, Refused, Routed};
 pub use counters::{Cause, Counts};
 pub use engine::{EngineError, Limits, MAX_COMPONENT_BYTES};
 pub use history::{History, PlacementRecord};

@@ -215,21 +215,11 @@ impl Policies {
         self.arrival.notify_all();
     }
 
-    /// Validates a component for a cluster of `nodes` nodes. Blocks while it compiles, then runs the
-    /// validation inputs while `time` returns true. The code is cached for [`Policies::prepare`].
+    /// Validates a component for a cluster of `nodes` nodes. With a configuration, it also makes the checks of an
+    /// activation. Blocks while it compiles, then runs the validation inputs while `time` returns true. The code is
+    /// cached for [`Policies::prepare`].
     #[doc(hidden)]
-    pub fn check_pushed(
-        &self,
-        component: &[u8],
-        nodes: usize,
-        time: &dyn Fn() -> bool,
-    ) -> Result<Checked, CheckError> {
-        self.check_and_cache(component, None, nodes, time)
-    }
-
-    /// Like [`Policies::check_pushed`]. With a configuration, it also makes the checks of an activation.
-    #[doc(hidden)]
-    pub fn check_and_cache(
+    pub fn check(
         &self,
         component: &[u8],
         config: Option<&Config>,
@@ -329,7 +319,7 @@ impl Policies {
 
     /// Creates a [`Trial`] of a compiled policy, independent of its use in the cluster.
     #[doc(hidden)]
-    pub fn trial_configured(&self, digest: Digest, config: &Config) -> Result<Trial, NotReady> {
+    pub fn trial(&self, digest: Digest, config: &Config) -> Result<Trial, NotReady> {
         let entry = self.find(digest).ok_or(NotReady::NotArrived(digest))?;
         let (compiled, prepared) = entry.configure(config)?;
         let description = describe(&compiled.placement)

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::routing::{Operation, Ownership};
-use crate::{Decision, Routed};
+use crate::{Action, Decision, RouteOutcome, RouteRequest};
+use headwater_metadata::decision::Settings;
 use headwater_metadata::{Candidate, Choice, Placement, StreamId, Subject};
 
 fn policies() -> Policies {
@@ -37,22 +38,37 @@ fn the_built_in_policy_places_and_routes() {
     let policies = policies();
     let (digest, component) = builtin();
     assert!(!policies.is_ready(digest), "it is compiled when it is needed");
-    assert_eq!(policies.set_active(digest), Err(NotReady::NotCompiled(digest)));
-    let native = policies.route(NodeId(1), Operation::Append, Ownership::Opened(NodeId(2)), |_| true);
-    assert_eq!(native, Routed { decision: Decision::Redirect(NodeId(2)), policy: None, fallback: None });
+    assert_eq!(policies.activate(digest, &Settings::default()), Err(NotReady::NotCompiled(digest)));
+    let native = policies
+        .route(RouteRequest::new(NodeId(1), Operation::Append, Ownership::Opened(NodeId(2)), None), |_| true);
+    assert_eq!(
+        native,
+        RouteOutcome {
+            action: Action::Route(Decision::Redirect(NodeId(2))),
+            policy: None,
+            fallback: None,
+            used_request: false
+        }
+    );
 
     policies.prepare(digest, Bytes::from_static(component)).expect("compiles");
     policies.prepare(digest, Bytes::from_static(component)).expect("a repeat is harmless");
-    policies.set_active(digest).expect("ready");
+    policies.activate(digest, &Settings::default()).expect("ready");
     assert_eq!(policies.ready(), [digest]);
     assert_eq!(
         policies.place(digest, &subject(), &[candidate(1, 1, 1), candidate(2, 4, 3)]),
         Choice::Node(NodeId(2))
     );
-    let routed = policies.route(NodeId(1), Operation::Append, Ownership::Opened(NodeId(2)), |_| true);
+    let routed = policies
+        .route(RouteRequest::new(NodeId(1), Operation::Append, Ownership::Opened(NodeId(2)), None), |_| true);
     assert_eq!(
         routed,
-        Routed { decision: Decision::Redirect(NodeId(2)), policy: Some(digest), fallback: None }
+        RouteOutcome {
+            action: Action::Route(Decision::Redirect(NodeId(2))),
+            policy: Some(digest),
+            fallback: None,
+            used_request: false
+        }
     );
 
     let counts = policies.counters();
@@ -161,9 +177,9 @@ fn remove_spares_the_built_in_policy() {
     let digest = digest_of(&component);
     policies.arrive(digest, component);
     policies.remove(digest);
-    assert_eq!(policies.set_active(digest), Err(NotReady::NotArrived(digest)));
+    assert_eq!(policies.activate(digest, &Settings::default()), Err(NotReady::NotArrived(digest)));
     policies.remove(builtin().0);
-    assert_eq!(policies.set_active(builtin().0), Err(NotReady::NotCompiled(builtin().0)));
+    assert_eq!(policies.activate(builtin().0, &Settings::default()), Err(NotReady::NotCompiled(builtin().0)));
 }
 
 #[test]
@@ -195,16 +211,21 @@ fn swap_under_load_succeeds_and_frees_code() {
     let second = digest_of(&highest_id());
     policies.prepare(first, Bytes::from_static(builtin().1)).expect("compiles");
     policies.prepare(second, highest_id()).expect("compiles");
-    policies.set_active(first).expect("ready");
+    policies.activate(first, &Settings::default()).expect("ready");
     let stop = std::sync::atomic::AtomicBool::new(false);
     let seen = [const { std::sync::atomic::AtomicU64::new(0) }; 2];
     std::thread::scope(|scope| {
         for _ in 0..3 {
             scope.spawn(|| {
                 while !stop.load(Relaxed) {
-                    let routed =
-                        policies.route(NodeId(1), Operation::Read, Ownership::Opened(NodeId(2)), |_| true);
-                    assert_eq!((routed.decision, routed.fallback), (Decision::Redirect(NodeId(2)), None));
+                    let routed = policies.route(
+                        RouteRequest::new(NodeId(1), Operation::Read, Ownership::Opened(NodeId(2)), None),
+                        |_| true,
+                    );
+                    assert_eq!(
+                        (routed.action.decision(), routed.fallback),
+                        (Decision::Redirect(NodeId(2)), None)
+                    );
                     let policy = routed.policy.expect("every decision names its policy");
                     seen[usize::from(policy == second)].fetch_add(1, Relaxed);
                 }
@@ -212,7 +233,9 @@ fn swap_under_load_succeeds_and_frees_code() {
         }
         let both_decided = || seen.iter().all(|times| times.load(Relaxed) > 100);
         for round in (0..).take_while(|round| *round < 200 || !both_decided()) {
-            policies.set_active(if round % 2 == 0 { second } else { first }).expect("ready");
+            policies
+                .activate(if round % 2 == 0 { second } else { first }, &Settings::default())
+                .expect("ready");
             // Placement selects the policy by digest, regardless of which one routes.
             let candidates = [candidate(1, 1, 0), candidate(2, 1, 0)];
             assert_eq!(policies.place(first, &subject(), &candidates), Choice::Node(NodeId(1)));
@@ -223,7 +246,7 @@ fn swap_under_load_succeeds_and_frees_code() {
     assert_eq!(policies.counters().fallbacks(), 0);
 
     let code = Arc::downgrade(&policies.find(second).expect("there"));
-    policies.set_active(first).expect("ready");
+    policies.activate(first, &Settings::default()).expect("ready");
     policies.remove(second);
     assert!(code.upgrade().is_none(), "nothing holds the code of a removed policy");
 }
@@ -256,9 +279,10 @@ fn restart_uses_the_compilation_cache() {
     let second = started();
     assert_eq!(second.place(digest, &subject(), &[candidate(3, 1, 0)]), Choice::Node(NodeId(3)));
     assert_eq!(counted(&second), (0, 1), "placement needs no compiler either");
-    second.set_active(digest).expect("ready");
-    let routed = second.route(NodeId(1), Operation::Append, Ownership::Opened(NodeId(2)), |_| true);
-    assert_eq!((routed.decision, routed.fallback), (Decision::Redirect(NodeId(2)), None));
+    second.activate(digest, &Settings::default()).expect("ready");
+    let routed = second
+        .route(RouteRequest::new(NodeId(1), Operation::Append, Ownership::Opened(NodeId(2)), None), |_| true);
+    assert_eq!((routed.action.decision(), routed.fallback), (Decision::Redirect(NodeId(2)), None));
 }
 
 #[test]
@@ -268,7 +292,7 @@ fn checked_code_is_not_recompiled() {
         CompilationCache::open(&world.env("a"), std::path::Path::new("/data/policies")).expect("opens");
     let policies = Policies::new(Options { code: Some(code), ..Options::default() }).expect("engines");
     let (digest, component) = builtin();
-    policies.check(component, 3, &|| true).expect("accepted");
+    policies.check(component, None, 3, &|| true).expect("accepted");
     policies.prepare(digest, Bytes::from_static(component)).expect("ready");
     assert_eq!((policies.counters().compiled, policies.counters().code_found), (0, 1));
 }
@@ -281,7 +305,7 @@ fn validation_stops_at_its_deadline() {
         left.set(left.get() - 1);
         left.get() > 0
     };
-    let refused = policies.check(builtin().1, 3, &time);
+    let refused = policies.check(builtin().1, None, 3, &time);
     assert!(matches!(refused, Err(CheckError::TooCostly(_))), "{refused:?}");
-    assert!(policies.check(builtin().1, 3, &|| true).is_ok());
+    assert!(policies.check(builtin().1, None, 3, &|| true).is_ok());
 }

@@ -9,7 +9,7 @@ use crate::engine::Limits;
 use crate::placement::{self, PlaceInput};
 use crate::program::Program;
 use crate::routing::{
-    self, Action, Decision, Memory, Operation, Ownership, Pool, RequestData, RequestSource, RouteRequest,
+    self, Action, Decision, Operation, Ownership, Pool, RequestData, RequestSource, RouteRequest,
     ShadowClasses, validate_action,
 };
 use crossbeam_queue::ArrayQueue;
@@ -282,7 +282,7 @@ impl Shadow {
         let Routed { operation, ownership, action, request: data } = routed;
         let visible = data.as_deref().and_then(|data| self.visible(data));
         let request = visible.as_ref().map(|data| data as &dyn RequestSource);
-        let request = RouteRequest { here: self.here, operation, ownership, memory: Memory::Kept, request };
+        let request = RouteRequest::new(self.here, operation, ownership, request);
         let result = self.routing.route(&self.counters, request);
         let result = result.map(|result| validate_action(result, self.here, is_node));
         let (kind, candidate) = match &result {

@@ -170,7 +170,7 @@ pub struct Trial {
 impl Trial {
     /// Loads and configures a component. Blocks while it compiles.
     #[doc(hidden)]
-    pub fn load_configured(component: &[u8], config: &Config) -> Result<Trial, CheckError> {
+    pub fn load(component: &[u8], config: &Config) -> Result<Trial, CheckError> {
         Loaded::new(component)?.trial(config)
     }
 

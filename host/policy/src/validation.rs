@@ -8,7 +8,7 @@ use crate::engine::{Guest, Limits};
 use crate::fault::{Fault, check_call};
 use crate::placement::{self, PlaceInput};
 use crate::program::{Instance, Program};
-use crate::routing::{self, Action, Memory, Operation, Ownership, RequestData, RouteRequest};
+use crate::routing::{self, Action, Operation, Ownership, RequestData, RouteRequest};
 use headwater_metadata::decision::{self, Context, Group, Inputs, NodeContext, Rates, Traffic, Trigger};
 use headwater_metadata::{Candidate, Load, Needs, NodeId, Reported, StreamId, Subject};
 use std::collections::BTreeMap;
@@ -204,8 +204,7 @@ fn routes(program: &Program, printing: &Program, time: &dyn Fn() -> bool) -> Res
     for ((here, operation, ownership), request) in every_route().zip(requests.iter().cycle()) {
         let call = format!("routing {operation:?} of a stream that is {ownership:?} at node {here}");
         check_deadline(time)?;
-        let request =
-            RouteRequest { here, operation, ownership, memory: Memory::Kept, request: Some(request) };
+        let request = RouteRequest::new(here, operation, ownership, Some(request));
         printing.print("route", |store, instance| routing::call(store, instance, printing, request));
         let invoke =
             |instance: &mut _| route(program, instance, request).map_err(|fault| check_error(&call, &fault));

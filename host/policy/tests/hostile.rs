@@ -4,11 +4,11 @@
 use bytes::Bytes;
 use headwater_env::{BoxFuture, Clock};
 use headwater_guest_build::hostile::{Deed, Entry, When, component, hostile, module, world};
-use headwater_metadata::decision::{Config, PlaceRequest, Trigger, Verdict};
+use headwater_metadata::decision::{Config, PlaceRequest, Settings, Trigger, Verdict};
 use headwater_metadata::{Candidate, Choice, Digest, NodeId, Placement, StreamId, Subject};
 use headwater_policy::{
-    Cause, CheckError, Decision, MAX_COMPONENT_BYTES, Operation, Options, Ownership, Planner, Policies,
-    Routed, Trial, all_is_metered, builtin, check, digest_of,
+    Action, Cause, CheckError, Decision, MAX_COMPONENT_BYTES, Operation, Options, Ownership, Planner,
+    Policies, RouteOutcome, RouteRequest, Trial, all_is_metered, builtin, check, digest_of,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -95,18 +95,19 @@ fn routing_trap_replaces_the_instance() {
     for (deed, cause) in DEEDS {
         let cause = routing_cause(deed, cause);
         let digest = with(&policies, hostile(Entry::Route, deed, When::Provoked).expect("made"));
-        policies.set_active(digest).expect("ready");
+        policies.activate(digest, &Settings::default()).expect("ready");
 
         let before = policies.counters();
         for round in 0..300 {
             // One request in a hundred is on node 3, which triggers the fault.
             let provoked = round % 100 == 50;
             let here = NodeId(if provoked { 3 } else { 1 });
-            let routed = policies.route(here, Operation::Append, owned, |_| true);
-            let expected = Routed {
-                decision: Decision::Redirect(NodeId(2)),
+            let routed = policies.route(RouteRequest::new(here, Operation::Append, owned, None), |_| true);
+            let expected = RouteOutcome {
+                action: Action::Route(Decision::Redirect(NodeId(2))),
                 policy: Some(digest),
                 fallback: provoked.then_some(cause),
+                used_request: false,
             };
             assert_eq!(routed, expected, "{deed:?}");
         }
@@ -129,10 +130,13 @@ fn host_survives_traps_at_every_entry() {
     for entry in [Entry::Start, Entry::Realloc, Entry::Place, Entry::Route] {
         for (deed, cause) in DEEDS.into_iter().filter(|(deed, _)| !matches!(deed, Deed::BadResult)) {
             let digest = with(&policies, hostile(entry, deed, When::Always).expect("made"));
-            policies.set_active(digest).expect("ready");
+            policies.activate(digest, &Settings::default()).expect("ready");
             let placed = policies.place(digest, &subject("/a"), &candidates());
-            let routed = policies.route(NodeId(1), Operation::Read, Ownership::Placed(NodeId(2)), |_| true);
-            assert_eq!(routed.decision, Decision::Redirect(NodeId(2)), "{entry:?} {deed:?}");
+            let routed = policies.route(
+                RouteRequest::new(NodeId(1), Operation::Read, Ownership::Placed(NodeId(2)), None),
+                |_| true,
+            );
+            assert_eq!(routed.action.decision(), Decision::Redirect(NodeId(2)), "{entry:?} {deed:?}");
             let places = matches!(entry, Entry::Start | Entry::Realloc | Entry::Place);
             assert_eq!(
                 placed,
@@ -160,13 +164,20 @@ fn invalid_results_are_counted_separately() {
     assert_eq!(policies.counters().placement_fallback(Cause::NoAnswer), 1);
 
     let lost = with(&policies, hostile(Entry::Route, Deed::Names(77), When::Always).expect("made"));
-    policies.set_active(lost).expect("ready");
+    policies.activate(lost, &Settings::default()).expect("ready");
     let owned = Ownership::Opened(NodeId(2));
-    let routed = policies.route(NodeId(1), Operation::Read, owned, |node| node.0 <= 3);
-    assert_eq!((routed.decision, routed.fallback), (Decision::Redirect(NodeId(2)), Some(Cause::Nonsense)));
+    let routed =
+        policies.route(RouteRequest::new(NodeId(1), Operation::Read, owned, None), |node| node.0 <= 3);
+    assert_eq!(
+        (routed.action.decision(), routed.fallback),
+        (Decision::Redirect(NodeId(2)), Some(Cause::Nonsense))
+    );
     // A redirect to the same node would loop.
-    let routed = policies.route(NodeId(77), Operation::Read, owned, |_| true);
-    assert_eq!((routed.decision, routed.fallback), (Decision::Redirect(NodeId(2)), Some(Cause::Nonsense)));
+    let routed = policies.route(RouteRequest::new(NodeId(77), Operation::Read, owned, None), |_| true);
+    assert_eq!(
+        (routed.action.decision(), routed.fallback),
+        (Decision::Redirect(NodeId(2)), Some(Cause::Nonsense))
+    );
     assert_eq!(policies.counters().route_fallback(Cause::Nonsense), 2);
     assert_eq!(policies.counters().routing_discarded, 0, "an invalid result does not discard the instance");
 }
@@ -189,13 +200,19 @@ fn planner_calls_do_not_count_faults() {
 fn fuel_stops_concurrent_infinite_loops() {
     let policies = policies();
     let digest = with(&policies, hostile(Entry::Route, Deed::Loop, When::Always).expect("made"));
-    policies.set_active(digest).expect("ready");
+    policies.activate(digest, &Settings::default()).expect("ready");
     std::thread::scope(|scope| {
         for _ in 0..8 {
             scope.spawn(|| {
                 for _ in 0..10 {
-                    let routed = policies.route(NodeId(1), Operation::Read, Ownership::Unplaced, |_| true);
-                    assert_eq!((routed.decision, routed.fallback), (Decision::Here, Some(Cause::Fuel)));
+                    let routed = policies.route(
+                        RouteRequest::new(NodeId(1), Operation::Read, Ownership::Unplaced, None),
+                        |_| true,
+                    );
+                    assert_eq!(
+                        (routed.action.decision(), routed.fallback),
+                        (Decision::Here, Some(Cause::Fuel))
+                    );
                 }
             });
         }
@@ -211,9 +228,12 @@ fn fuel_stops_concurrent_infinite_loops() {
 fn result_after_fuel_exhaustion_is_discarded() {
     let policies = policies();
     let digest = with(&policies, hostile(Entry::Route, Deed::Straight, When::Provoked).expect("made"));
-    policies.set_active(digest).expect("ready");
-    let route_once =
-        |here| policies.route(NodeId(here), Operation::Read, Ownership::Unplaced, |_| true).fallback;
+    policies.activate(digest, &Settings::default()).expect("ready");
+    let route_once = |here| {
+        policies
+            .route(RouteRequest::new(NodeId(here), Operation::Read, Ownership::Unplaced, None), |_| true)
+            .fallback
+    };
     assert_eq!((route_once(1), route_once(3), route_once(1)), (None, Some(Cause::Fuel), None));
 }
 
@@ -222,9 +242,12 @@ fn result_after_fuel_exhaustion_is_discarded() {
 fn failing_routing_is_suspended_and_recovers() {
     let policies = policies();
     let digest = with(&policies, hostile(Entry::Route, Deed::Loop, When::Provoked).expect("made"));
-    policies.set_active(digest).expect("ready");
-    let route_once =
-        |here| policies.route(NodeId(here), Operation::Read, Ownership::Unplaced, |_| true).fallback;
+    policies.activate(digest, &Settings::default()).expect("ready");
+    let route_once = |here| {
+        policies
+            .route(RouteRequest::new(NodeId(here), Operation::Read, Ownership::Unplaced, None), |_| true)
+            .fallback
+    };
     for _ in 0..10_000 {
         assert!(matches!(route_once(3), Some(Cause::Fuel | Cause::Suspended)));
     }
@@ -270,8 +293,12 @@ fn slow_routing_is_suspended_and_recovers() {
     let policies = Policies::new(Options { clock: clock.clone(), ..Options::default() }).expect("engines");
     let (digest, component) = builtin();
     policies.prepare(digest, Bytes::from_static(component)).expect("compiles");
-    policies.set_active(digest).expect("ready");
-    let route_once = || policies.route(NodeId(1), Operation::Read, Ownership::Unplaced, |_| true).fallback;
+    policies.activate(digest, &Settings::default()).expect("ready");
+    let route_once = || {
+        policies
+            .route(RouteRequest::new(NodeId(1), Operation::Read, Ownership::Unplaced, None), |_| true)
+            .fallback
+    };
 
     clock.step.store(900, Relaxed);
     assert!((0..10_000).all(|_| route_once().is_none()), "within its time budget");
@@ -296,10 +323,11 @@ fn waiting_for_a_cpu_is_not_the_fault_of_the_policy() {
     let policies = Policies::new(Options { clock: Arc::new(clock), ..Options::default() }).expect("engines");
     let (digest, component) = builtin();
     policies.prepare(digest, Bytes::from_static(component)).expect("compiles");
-    policies.set_active(digest).expect("ready");
+    policies.activate(digest, &Settings::default()).expect("ready");
     for _ in 0..100 {
         assert_builtin_works(&policies);
-        let routed = policies.route(NodeId(1), Operation::Read, Ownership::Unplaced, |_| true);
+        let routed = policies
+            .route(RouteRequest::new(NodeId(1), Operation::Read, Ownership::Unplaced, None), |_| true);
         assert_eq!((routed.policy, routed.fallback), (Some(digest), None));
     }
     assert_eq!(policies.faults(digest), 0);
@@ -389,7 +417,8 @@ fn memory_cannot_exceed_the_limit() {
     for (pages, names_limit) in [("1100", true), ("16", false)] {
         let trapping = grow(pages).replace(answer, "unreachable");
         let trial =
-            Trial::load(&component(&world().expect("world"), &trapping).expect("made")).expect("loads");
+            Trial::load(&component(&world().expect("world"), &trapping).expect("made"), &Config::default())
+                .expect("loads");
         trial.place(&subject("/a"), &candidates()).expect("runs");
         let failure = &trial.problems()[0];
         assert_eq!(failure.ends_with("out of memory: the memory limit is 64 MiB"), names_limit, "{failure}");
@@ -423,11 +452,14 @@ fn leaking_instance_is_replaced() {
     let leaking = good.replace("(drop (i32.div_u (i32.const 1) (i32.const 0)))", leak);
     assert_ne!(good, leaking);
     let digest = with(&policies, component(&world().expect("world"), &leaking).expect("made"));
-    policies.set_active(digest).expect("ready");
+    policies.activate(digest, &Settings::default()).expect("ready");
     let owned = Ownership::Opened(NodeId(4));
     for _ in 0..640 {
         assert_eq!(
-            policies.route(NodeId(3), Operation::Read, owned, |_| true).decision,
+            policies
+                .route(RouteRequest::new(NodeId(3), Operation::Read, owned, None), |_| true)
+                .action
+                .decision(),
             Decision::Redirect(NodeId(4))
         );
     }
@@ -442,10 +474,11 @@ fn deactivation_frees_routing_instances() {
     let policies = policies();
     let made = |policies: &Policies| policies.counters().routing_instances;
     let other = with(&policies, hostile(Entry::Place, Deed::NoAnswer, When::Provoked).expect("made"));
-    let route_once = || policies.route(NodeId(1), Operation::Read, Ownership::Unplaced, |_| true);
+    let route_once =
+        || policies.route(RouteRequest::new(NodeId(1), Operation::Read, Ownership::Unplaced, None), |_| true);
     for (turn, digest) in [builtin().0, other, builtin().0, other].into_iter().enumerate() {
-        policies.set_active(digest).expect("ready");
-        policies.set_active(digest).expect("again, which changes nothing");
+        policies.activate(digest, &Settings::default()).expect("ready");
+        policies.activate(digest, &Settings::default()).expect("again, which changes nothing");
         (0..3).for_each(|_| assert_eq!(route_once().policy, Some(digest)));
         assert_eq!(made(&policies), turn as u64 + 1, "a new one after each change, and only then");
     }

@@ -9,9 +9,11 @@ mod native;
 
 use bytes::Bytes;
 use headwater_guest_build::{Manifest, Workspace, differences, sha256};
+use headwater_metadata::decision::Settings;
 use headwater_metadata::{Choice, NodeId, Placement};
 use headwater_policy::{
-    Decision, Operation, Options, Ownership, Policies, builtin, check, digest_of, native_route, shipped,
+    Decision, Operation, Options, Ownership, Policies, RouteRequest, builtin, check, digest_of, native_route,
+    shipped,
 };
 use headwater_policy_sdk::v3;
 use least_ratio::LeastRatio;
@@ -46,7 +48,7 @@ fn native_and_component_routes_match_the_table() {
     let policies = Policies::new(Options::default()).expect("engines");
     let (digest, component) = builtin();
     policies.prepare(digest, Bytes::from_static(component)).expect("compiles");
-    policies.set_active(digest).expect("ready");
+    policies.activate(digest, &Settings::default()).expect("ready");
     let operations = [
         Operation::Create,
         Operation::Append,
@@ -58,8 +60,12 @@ fn native_and_component_routes_match_the_table() {
     for (ownership, expected) in routes_from_node_one() {
         assert_eq!(native_route(NodeId(1), ownership), expected, "natively: {ownership:?}");
         for operation in operations {
-            let routed = policies.route(NodeId(1), operation, ownership, |_| true);
-            assert_eq!((routed.decision, routed.fallback), (expected, None), "{operation:?} {ownership:?}");
+            let routed = policies.route(RouteRequest::new(NodeId(1), operation, ownership, None), |_| true);
+            assert_eq!(
+                (routed.action.decision(), routed.fallback),
+                (expected, None),
+                "{operation:?} {ownership:?}"
+            );
         }
     }
 }
@@ -117,8 +123,12 @@ fn built_in_policy_matches_the_fallback() {
             headwater_metadata::least_ratio::choose(&candidates).map_or(Choice::None, Choice::Node);
         assert_eq!(policies.place(builtin().0, &subject, &candidates), fallback, "{candidates:?}");
         let (here, operation, ownership) = route_case(&mut numbers);
-        let routed = policies.route(here, operation.0, ownership.0, |_| true);
-        assert_eq!(routed.decision, headwater_policy::native_route(here, ownership.0), "not active: native");
+        let routed = policies.route(RouteRequest::new(here, operation.0, ownership.0, None), |_| true);
+        assert_eq!(
+            routed.action.decision(),
+            headwater_policy::native_route(here, ownership.0),
+            "not active: native"
+        );
     }
 }
 

@@ -11,7 +11,7 @@ use headwater_policy::simulate::{Setup, agreement, parse_event, parse_nodes, sim
 
 fn policy(name: &str) -> Trial {
     let component = std::fs::read(Workspace::default().component(name)).expect("prebuilt");
-    Trial::load(&component).expect("loads")
+    Trial::load(&component, &Config::default()).expect("loads")
 }
 
 #[test]

@@ -12,7 +12,6 @@ use http::uri::Authority;
 use http::{HeaderMap, HeaderName, HeaderValue, Version, header, request};
 use std::sync::Arc;
 
-pub use crate::compat::asked_at;
 #[doc(hidden)]
 pub use crate::origin::{is_proxied, mark_https, origin};
 

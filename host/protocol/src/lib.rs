@@ -2,7 +2,6 @@
 
 pub mod appends;
 pub mod closing;
-mod compat;
 pub mod fields;
 pub mod headers;
 pub mod hex;

@@ -68,9 +68,6 @@ pub const LONG_POLL: Duration = Duration::from_secs(25);
 /// Default maximum duration of an SSE response.
 pub const SSE_LIFE: Duration = Duration::from_secs(60);
 
-#[doc(hidden)]
-pub use crate::compat::ANSWER;
-
 /// Each limit and the response when it is exceeded.
 pub fn table() -> Vec<(String, &'static str)> {
     let minutes = PRODUCER_SILENCE.as_secs() / 60;

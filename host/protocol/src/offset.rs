@@ -151,9 +151,6 @@ pub struct Lineage {
     salt: OffsetSalt,
 }
 
-#[doc(hidden)]
-pub use crate::compat::Family;
-
 impl Lineage {
     /// Returns the lineage of a stream.
     pub fn of(view: &View, stream: &Stream) -> Lineage {

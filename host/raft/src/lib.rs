@@ -15,12 +15,10 @@
 //! - `dir`, `wire`, `stored`: the data directory and byte formats
 //! - `upgrade/`: cluster versions
 //! - `settings`, `callbacks`, `error`, `status`, `counters`: the types of the interface
-//! - `compat`: released names and shapes
 
 mod archive;
 mod barrier;
 mod callbacks;
-mod compat;
 mod consistency;
 mod core;
 mod counters;
@@ -55,13 +53,12 @@ mod wire;
 pub use archive::{ArchiveSource, CommittedEntries, NotArchived, RecentSource};
 #[doc(hidden)]
 pub use callbacks::Callbacks;
-pub use compat::*;
 pub use consistency::ConsistencyStatus;
 pub use consistency::keep::{KeepError, KeepStateAction};
 pub use counters::{CounterSnapshot, Counters};
 pub use dir::{DataDir, Member};
 pub use error::*;
-pub use headwater_node_transport::{ClusterId, Peer};
+pub use headwater_node_transport::{BoxError, ClusterId, Peer};
 pub use liveness::{Lease, STORE_FAILS, StoreHealth, UnresponsiveSession};
 #[doc(hidden)]
 pub use log::Log;

@@ -10,12 +10,9 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgGroup, ArgMatches, Args, Command, FromArgMatches, Id};
 use headwater_env::Env;
 use headwater_metadata::{LockIdentity, NodeId};
-use headwater_node_admin::AdminState;
-use headwater_node_admin::compat::AdminSource;
 use headwater_node_api::Phase;
-use headwater_node_control::{Controller, Movement, Rebalance};
+use headwater_node_control::{Movement, Rebalance};
 use headwater_node_http::Frontend;
-use headwater_node_peer::PeerClient;
 use headwater_node_protocol::limits;
 use headwater_node_stream::Streams;
 use headwater_node_subscriptions::Subscriptions;
@@ -409,45 +406,6 @@ impl Parts {
             nonce: components.nonce,
         }
     }
-
-    fn components(&self) -> Components {
-        Components {
-            node: self.config.node,
-            settings: self.config.to_settings(),
-            certificates: Vec::new(),
-            notices: Arc::default(),
-            resolver: Arc::new(headwater_node_transport::Resolver::new(self.env.clone())),
-            env: self.env.clone(),
-            metadata: self.metadata.clone(),
-            policies: self.policies.clone(),
-            stores: self.store.clone().into(),
-            phase: self.phase.clone(),
-            streams: self.streams.clone(),
-            movement: self.movement.clone(),
-            rebalance: self.rebalance.clone(),
-            frontend: self.frontend.clone(),
-            subscriptions: self.subscriptions.clone(),
-            address: self.address.clone(),
-            lock: self.lock.clone(),
-            nonce: self.nonce,
-        }
-    }
-}
-
-impl AdminSource for Parts {
-    fn admin_state(&self) -> AdminState {
-        self.components().admin_state()
-    }
-}
-
-/// Builds the RPC client of a node.
-pub fn peer_client(parts: &Parts) -> PeerClient {
-    parts.components().peer_client()
-}
-
-/// Builds the controller of a node. All controllers of one node share their state.
-pub fn controller(parts: &Parts) -> Arc<Controller> {
-    parts.components().controller()
 }
 
 impl Node {

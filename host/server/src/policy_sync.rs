@@ -178,7 +178,7 @@ async fn sync_shadow(env: &Env, view: &View, policies: &Arc<Policies>, here: Nod
     let wanted = view.active_policy().shadow;
     let config = view.shadow_config().clone();
     if !policies.shadows_with(wanted, &config) {
-        let start = move |policies: &Policies| policies.set_shadow_configured(wanted, &config, here);
+        let start = move |policies: &Policies| policies.set_shadow(wanted, &config, here);
         // Retried when compilation finishes. A broken shadow policy is ignored.
         let _ =
             configure(env, policies, wanted.unwrap_or(Digest::BUILTIN), view.shadow_config(), start).await;

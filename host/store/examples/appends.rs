@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use headwater_env::Env;
 use headwater_metadata::{Epoch, NodeId, Position, Session, StreamEpoch, StreamId, WalFormat};
-use headwater_store::{Record, Store, Wal, WalOptions};
+use headwater_store::{Record, Store, Wal, WalSettings};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,8 +26,8 @@ async fn main() {
     let wanted = if text(4, "files") == "files" { WalFormat::Files } else { WalFormat::Objects };
     println!("{:?}", store.prepare_log(session, wanted).await.expect("prepared"));
     let in_flight = arguments.get(5).map(|_| number(5, "1") as usize);
-    let options = WalOptions { in_flight, ..WalOptions::default() };
-    let wal = Wal::start(&store, session, env.entropy.u128(), options, Arc::new(()));
+    let settings = WalSettings { in_flight, ..WalSettings::default() };
+    let wal = Wal::spawn(&store, session, env.entropy.u128(), settings, Arc::new(()));
 
     let payload = Bytes::from(vec![b'x'; bytes as usize]);
     let begin = env.clock.monotonic();

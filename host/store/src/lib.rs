@@ -24,7 +24,6 @@ mod bucket;
 pub mod cache;
 pub mod collect;
 pub mod compact;
-mod compat;
 mod error;
 mod format;
 mod invariant;
@@ -52,7 +51,7 @@ pub use metrics::stats::RequestStats;
 #[doc(hidden)]
 pub use store::generation::Generation;
 pub use store::{Kind, Store, StoreError};
-pub use wal::{Permit, Record, Sink, Ticket, Wal, WalError, WalOptions};
+pub use wal::{Permit, Record, Sink, Ticket, Wal, WalError, WalSettings};
 
 /// For the other crates of the workspace. Not a stable API.
 #[doc(hidden)]

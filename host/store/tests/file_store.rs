@@ -9,7 +9,7 @@ use headwater_metadata::{
 use headwater_store::recover::{Replayed, replay};
 use headwater_store::testing::{Fault, Faults, Op};
 use headwater_store::wal::seal::seal;
-use headwater_store::{Kind, Record, Store, StoreError, Wal, WalError, WalOptions, collect, layout};
+use headwater_store::{Kind, Record, Store, StoreError, Wal, WalError, WalSettings, collect, layout};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -208,7 +208,7 @@ fn setup() -> Setup {
 }
 
 fn start(store: &Store) -> Wal {
-    Wal::start(store, N1, 7, WalOptions::default(), Arc::new(()))
+    Wal::spawn(store, N1, 7, WalSettings::default(), Arc::new(()))
 }
 
 fn record(n: u64) -> Record {

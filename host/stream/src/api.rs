@@ -3,9 +3,10 @@
 //! They are independent of HTTP: offsets are positions, and the frontend maps [`StreamError`] to status
 //! codes.
 
+use crate::quota::{Enforcement, QuotaExceeded};
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
-use headwater_metadata::{Expiry, NodeId, Position, Retention, StreamId};
+use headwater_metadata::{CloseOptions, CloseReason, Expiry, NodeId, Position, Retention, StreamId};
 use headwater_node_protocol::limits::{MAX_FORK_CHAIN, MAX_PRODUCERS};
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +30,10 @@ pub struct Create {
     pub fork: Option<ForkFrom>,
     /// The retention limits.
     pub retention: Retention,
+    /// The close timer and the close reason. A limit or a reason needs cluster version 20.
+    pub closing: CloseOptions,
+    /// Fail with `NotFound` instead of creating a stream.
+    pub must_exist: bool,
 }
 
 /// The source and position of a fork. Without an expiry of its own, a fork inherits the source's.
@@ -74,6 +79,10 @@ pub struct Append {
     /// `Stream-Expected-Offset`: the tail that this append requires. [`NOWHERE`] if the offset belongs to
     /// another stream.
     pub expected: Option<Position>,
+    /// Whether quotas may refuse it.
+    pub enforcement: Enforcement,
+    /// Ignored unless the append closes the stream.
+    pub close_reason: Option<CloseReason>,
 }
 
 /// A position that matches no stream's tail.
@@ -264,6 +273,9 @@ pub enum StreamError {
         /// The stream's end.
         tail: Position,
     },
+    /// The request is valid, but a quota has no room for it.
+    #[error(transparent)]
+    Quota(#[from] QuotaExceeded),
     /// The store has lost data that the operation needs. Retrying cannot help until an operator acts.
     #[error(
         "the stream is damaged at position {at}: the store has lost data; `headwater doctor` shows the remedy"

@@ -19,7 +19,6 @@
 mod age;
 pub mod api;
 mod closing;
-mod compat;
 mod counters;
 mod lifecycle;
 mod load;
@@ -36,10 +35,7 @@ mod usage;
 mod write;
 
 pub use api::*;
-pub use compat::{Busy, HandedOver, Options, Start};
 pub use counters::{CounterSnapshot, Counters};
-#[doc(hidden)]
-pub use lifecycle::create::CreateOptions;
 pub use lifecycle::expiry::is_renewed_by_reads;
 pub use lifecycle::place::should_reopen_here;
 pub use lifecycle::recover;
@@ -47,7 +43,7 @@ pub use lifecycle::recover::{RecoverError, Recovery};
 pub use lifecycle::release::TransferOutcome;
 pub use lifecycle::step::{has_to_be_placed, may_revive};
 pub use load::StreamLoad;
-pub use log::{Log, note_reached};
+pub use log::Log;
 #[doc(hidden)]
 pub use losses::LostData;
 #[doc(hidden)]
@@ -62,10 +58,6 @@ pub use read::history::{HistoryError, Selection};
 pub use settings::Settings;
 #[doc(hidden)]
 pub use traffic::{CountedReader, Flow, FlowKey, TRAFFIC_WINDOW};
-#[doc(hidden)]
-pub use write::append::AppendRequest;
-#[doc(hidden)]
-pub use write::error::WriteError;
 pub use write::uncommitted::DurableEnd;
 pub use write::{checkpoint, tail};
 
@@ -225,27 +217,23 @@ impl Streams {
         self.inner.stores.main.is_full()
     }
 
-    /// Registers a stream, or finds it with the same configuration. Every create enters here.
+    /// Registers a stream, or finds it with the same configuration.
     #[doc(hidden)]
-    pub fn create_with(
-        &self,
-        create: Create,
-        options: CreateOptions,
-    ) -> BoxFuture<'_, Result<Created, WriteError>> {
-        Box::pin(self.inner.create(create, options))
+    pub fn create(&self, create: Create) -> BoxFuture<'_, Result<Created, StreamError>> {
+        Box::pin(self.inner.create(create))
     }
 
-    /// Appends a record and waits until it is durable. Every append enters here.
+    /// Appends a record and waits until it is durable.
     ///
     /// `placed` is called once the record has its place in the stream and in the WAL, before it is durable.
     #[doc(hidden)]
-    pub fn append_with<'a>(
+    pub fn append<'a>(
         &'a self,
         stream: StreamId,
-        request: AppendRequest,
+        append: Append,
         placed: &'a (dyn Fn() + Sync),
-    ) -> impl Future<Output = Result<Appended, WriteError>> {
-        self.inner.append(stream, request, placed)
+    ) -> impl Future<Output = Result<Appended, StreamError>> {
+        self.inner.append(stream, append, placed)
     }
 
     /// Returns the stream's current state without renewing its TTL.
@@ -304,30 +292,16 @@ impl Streams {
         Box::pin(self.maintenance.trim(stream, lineage, start))
     }
 
-    /// Deletes the stream.
-    pub fn delete(&self, stream: StreamId) -> BoxFuture<'_, Result<(), StreamError>> {
-        self.delete_if(stream, None)
-    }
-
     /// Deletes the stream. With a `tail`, it fails with `NotExpected` unless the stream ends there.
     #[doc(hidden)]
-    pub fn delete_if(
-        &self,
-        stream: StreamId,
-        tail: Option<Position>,
-    ) -> BoxFuture<'_, Result<(), StreamError>> {
+    pub fn delete(&self, stream: StreamId, tail: Option<Position>) -> BoxFuture<'_, Result<(), StreamError>> {
         Box::pin(self.inner.delete(stream, tail))
     }
 
     /// Requests placement. Returns the chosen node and the deciding policy if a choice was made, or `Moved`
     /// if the stream was already on another node. The only candidate also opens a new stream.
-    pub fn place(&self, stream: StreamId) -> BoxFuture<'_, Result<Option<(NodeId, Digest)>, StreamError>> {
-        self.place_for(stream, PlacementCause::Unknown)
-    }
-
-    /// Like [`Streams::place`], and tells the policy what caused a first use.
-    #[doc(hidden)]
-    pub fn place_for(
+    /// The policy is told the `cause` of a first use.
+    pub fn place(
         &self,
         stream: StreamId,
         cause: PlacementCause,

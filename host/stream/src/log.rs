@@ -11,7 +11,6 @@ use headwater_store::Store;
 use headwater_store::internal::Stores;
 use std::time::Duration;
 
-pub use crate::compat::note_reached;
 #[doc(inline)]
 pub use headwater_raft::Log;
 

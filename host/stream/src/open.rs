@@ -8,13 +8,13 @@
 //! - The lock is held briefly and never across an await.
 
 use crate::age::COMMIT_SPAN;
-use crate::api::{Info, Producer, StreamError};
+use crate::api::{Append, Info, Producer, StreamError};
 use crate::closing::timer::Timer;
 use crate::lifecycle::expiry;
 use crate::maintenance::planner::Planner;
 use crate::quota::{Accounts, CachedAccounts, Ledger, QuotaExceeded};
 use crate::usage::Usage;
-use crate::write::append::{APPEND_LIMIT, AppendRequest, Reservation};
+use crate::write::append::{APPEND_LIMIT, Reservation};
 use crate::write::checkpoint::{RecordMeta, Writers};
 use crate::write::commit::MAX_RUNS;
 use crate::write::layers::Layers;
@@ -227,14 +227,13 @@ impl OpenStream {
     /// atomic, so a later phase change sees the use.
     pub fn submit(
         &self,
-        request: &AppendRequest,
+        append: &Append,
         reservation: Reservation,
         wal: &Wal,
         ledger: &Ledger,
         now: Now,
         latest_ms: Option<u64>,
     ) -> Result<Submitted, StreamError> {
-        let AppendRequest { ref append, enforcement, close_reason } = *request;
         let mut state = self.state.lock();
         let phase = self.published.borrow().phase;
         if phase != Phase::Serving {
@@ -252,8 +251,10 @@ impl OpenStream {
         };
 
         if !admitted.bytes.is_empty()
-            && let Err(exceeded) =
-                state.accounts.get(ledger, &self.name).admit_bytes(admitted.bytes.len() as u64, enforcement)
+            && let Err(exceeded) = state
+                .accounts
+                .get(ledger, &self.name)
+                .admit_bytes(admitted.bytes.len() as u64, append.enforcement)
         {
             return Ok(Submitted::OverQuota(exceeded));
         }
@@ -261,7 +262,7 @@ impl OpenStream {
         self.usage.touch(latest_ms);
         let start = admitted.start;
         let end = admitted.end();
-        let ticket = self.log(&mut state, admitted, close_reason, reservation, wal, now);
+        let ticket = self.log(&mut state, admitted, append.close_reason, reservation, wal, now);
         if append.producer.is_some() {
             self.accepted.notify_waiters();
         }

@@ -9,10 +9,11 @@ use super::webhook::SendError;
 use super::{Inner, MAX_WAKE_STREAMS, WAKE_METHOD, shown};
 use bytes::Bytes;
 use headwater_env::{count, fail_point};
+use headwater_metadata::decision::PlacementCause;
 use headwater_metadata::*;
 use headwater_node_protocol::media::is_json;
 use headwater_node_stream::quota::Enforcement;
-use headwater_node_stream::{Append, AppendRequest, StreamError, Streams, WriteError, log};
+use headwater_node_stream::{Append, StreamError, Streams, log};
 use headwater_node_transport::PeerError;
 use http::{HeaderMap, HeaderValue, Request, StatusCode, header};
 use http_body_util::{BodyExt, Full};
@@ -221,7 +222,9 @@ impl Inner {
         let json = is_json(&stream.content_type);
         let placed = match view.effective(stream) {
             // Request placement, because this node may not accept streams.
-            Effective::Unplaced | Effective::Closed(_) => streams.place(stream.id).await,
+            Effective::Unplaced | Effective::Closed(_) => {
+                streams.place(stream.id, PlacementCause::Unknown).await
+            }
             _ => Ok(None),
         };
 
@@ -233,24 +236,25 @@ impl Inner {
             producer: None,
             seq: None,
             expected: None,
+            enforcement: Enforcement::Exempt,
+            close_reason: None,
         };
-        let request = AppendRequest { append, enforcement: Enforcement::Exempt, close_reason: None };
         let written = match placed {
-            Ok(_) => streams.append_with(stream.id, request, &|| {}).await,
-            Err(error) => Err(error.into()),
+            Ok(_) => streams.append(stream.id, append, &|| {}).await,
+            Err(error) => Err(error),
         };
 
         match written {
             Ok(_) => Ok(()),
-            Err(WriteError::Stream(StreamError::Moved(node))) => {
+            Err(StreamError::Moved(node)) => {
                 let body = if json { event.to_owned() } else { format!("{event}\n") };
                 self.append_remote(node, stream, body).await
             }
             Err(
-                error @ (WriteError::Quota(_)
-                | WriteError::Stream(
-                    StreamError::Closed { .. } | StreamError::Damaged { .. } | StreamError::OutcomeUnknown(_),
-                )),
+                error @ (StreamError::Quota(_)
+                | StreamError::Closed { .. }
+                | StreamError::Damaged { .. }
+                | StreamError::OutcomeUnknown(_)),
             ) => Err(EventError::Permanent(error.to_string())),
             Err(error) => Err(EventError::Retryable(error.to_string())),
         }

@@ -15,7 +15,6 @@
 mod address;
 pub mod backlog;
 mod cluster;
-pub mod compat;
 mod deliver;
 mod errors;
 mod keys;

@@ -43,7 +43,7 @@ const LAYERS: &[(&str, &str)] = &[
 const FOUNDATION: [&str; 2] = ["env", "metadata"];
 
 /// Further dependencies that only a crate's tests may have.
-const TEST_ONLY: [(&str, &str); 1] = [("stream", "policy")];
+const TEST_ONLY: [(&str, &str); 2] = [("stream", "policy"), ("stream", "transport")];
 
 fn cargo(command: &[&str], arguments: &[&str]) -> String {
     let output = Command::new(env!("CARGO"))

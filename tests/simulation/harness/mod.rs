@@ -57,6 +57,7 @@ use headwater_harness::chaos::Random;
 use headwater_metadata::{Command, Digest, Needs, NodeId, Outcome};
 use headwater_node_api::Exit;
 use headwater_node_api::Phase;
+use headwater_node_peer::{ClusterPeers, ForwardBody, Peers};
 use headwater_node_server::NodeError;
 use headwater_node_server::compat::Parts;
 use headwater_node_server::config::ServeConfig;
@@ -331,6 +332,17 @@ impl Cluster {
 
     pub fn parts(&self, node: u64) -> &Arc<Parts> {
         &self.running[&node].parts
+    }
+
+    /// Sends a client's request from one node to another, as forwarding does.
+    pub async fn forward(
+        &self,
+        from: u64,
+        to: u64,
+        request: http::Request<ForwardBody>,
+    ) -> anyhow::Result<http::Response<ForwardBody>> {
+        let peers = ClusterPeers::new(self.parts(from).metadata.clone());
+        Ok(peers.forward(NodeId(to), request).await?)
     }
 
     /// SIGKILL.

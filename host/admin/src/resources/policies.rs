@@ -249,7 +249,7 @@ async fn validate(
     }
     let bytes = component.clone();
     match run_validation(state, move |policies, nodes, has_time| {
-        policies.check_pushed(&bytes, nodes, has_time)
+        policies.check(&bytes, None, nodes, has_time)
     })
     .await?
     {

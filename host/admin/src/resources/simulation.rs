@@ -67,9 +67,8 @@ pub async fn run(
         // Held until the work ends, even if the request is cancelled.
         let _lock = lock;
         policies.prepare(component_digest, component).map_err(|error| error.to_string())?;
-        let trial = policies
-            .trial_configured(component_digest, &settings.config)
-            .map_err(|error| format!("{error}{hint}"))?;
+        let trial =
+            policies.trial(component_digest, &settings.config).map_err(|error| format!("{error}{hint}"))?;
         let trial = trial.with_on_failure(settings.on_failure);
         let result = simulate_while(&trial, &setup, &has_time).map_err(|error| error.to_string())?;
         Ok(describe(digest, &setup, &result.steps[0], trial.problems()))

@@ -31,7 +31,7 @@ pub fn run(
 
     let warnings = match config.filter(|_| is_rules(component)) {
         Some(config) => {
-            let policy = Trial::load_configured(component, config)?;
+            let policy = Trial::load(component, config)?;
             rules::check(&policy, config).context("invalid rules")?;
             rules::hidden_routes(&policy, config)
         }

@@ -153,6 +153,7 @@ fn indented(table: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use headwater_metadata::decision::Config;
     use headwater_policy::simulate::{parse_event, parse_nodes, simulate};
     use headwater_policy::{Trial, builtin};
 
@@ -160,8 +161,7 @@ mod tests {
     fn refused_streams_are_neither_moved_nor_balanced() {
         let config =
             headwater_metadata::decision::Config::new("[[place]]\nprefix = '/'\nrequire.kind = 'gpu'");
-        let rules =
-            Trial::load_configured(headwater_policy::shipped::get("rules").unwrap(), &config).unwrap();
+        let rules = Trial::load(headwater_policy::shipped::get("rules").unwrap(), &config).unwrap();
         let nodes = parse_nodes("a:1:kind=gpu,b:1").unwrap();
         let events =
             ["leave:a", "join:c:1:kind=gpu"].map(|event| parse_event(event, &nodes, &[]).unwrap()).into();
@@ -181,7 +181,8 @@ mod tests {
         let events = vec![parse_event("join:c:5", &nodes, &[]).expect("an event")];
         let setup =
             Setup { nodes, streams: 100, names: None, tenants: 10, proposer: None, events, rebalance: false };
-        let simulated = simulate(&Trial::load(builtin().1).expect("loads"), &setup).expect("runs");
+        let simulated =
+            simulate(&Trial::load(builtin().1, &Config::default()).expect("loads"), &setup).expect("runs");
         let text = report(&setup, &simulated, None, &[]);
         let expected = "
 100 streams placed
@@ -208,7 +209,8 @@ c joins with slots 5
             nodes: parse_nodes("a,b,c:0,d").expect("nodes"),
             ..setup.clone()
         };
-        let drained = simulate(&Trial::load(builtin().1).expect("loads"), &drained).expect("runs");
+        let drained =
+            simulate(&Trial::load(builtin().1, &Config::default()).expect("loads"), &drained).expect("runs");
         assert!(report(&setup, &drained, None, &[]).contains("no node is above"), "{drained:?}");
         let both = report(&setup, &simulated, Some(&simulated), &[]);
         assert!(both.contains("least-ratio: every node has its share"), "{both}");

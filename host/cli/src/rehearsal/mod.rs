@@ -5,7 +5,7 @@ pub mod survival;
 
 use crate::client::{AdminClient, decode};
 use crate::output::format::sanitize;
-use crate::{compat, paths};
+use crate::paths;
 use anyhow::{Result, ensure};
 use headwater_env::Env;
 use headwater_node_api::policies::PolicyList;
@@ -63,7 +63,7 @@ pub async fn run(
         if let Some(previous) = previous {
             rehearsal.include(previous);
         }
-        rehearsal.passed &= !compat::was_cut_short(&rehearsal);
+        rehearsal.passed &= !rehearsal.gaps.iter().any(|gap| gap.starts_with("time ran out"));
 
         let Some(step) = rehearsal.next_step.as_ref().filter(|_| all_steps) else {
             response["passed"] = rehearsal.passed.into();

@@ -29,7 +29,7 @@ pub(super) fn scopes(policies: &Policies, view: &View) -> Vec<RouteScope> {
     }
 
     // A policy that does not run has no routes.
-    let trial = policies.trial_configured(view.active_policy().policy, config);
+    let trial = policies.trial(view.active_policy().policy, config);
     trial.map(|trial| route_scopes(&trial, config)).unwrap_or_default()
 }
 

@@ -85,7 +85,7 @@ pub fn placements(
 /// The made-up names for which the policy of `view` has a rule. Only `rules` is known to accept them.
 fn names_of_rules(policies: &Policies, view: &View) -> BTreeSet<String> {
     let config = &view.policy_settings().config;
-    let trial = policies.trial_configured(view.active_policy().policy, config);
+    let trial = policies.trial(view.active_policy().policy, config);
     let is_rules = trial.is_ok_and(|trial| trial.description().name == "rules");
     sample::made_up_names(if is_rules { config.text() } else { "" })
 }

@@ -15,7 +15,7 @@ fn simulate(
     events: &[(u64, &str)],
 ) -> Result<Timeline, Error> {
     let component = shipped::get(policy).unwrap();
-    let trial = Trial::load_configured(component, &Config::new(config)).unwrap();
+    let trial = Trial::load(component, &Config::new(config)).unwrap();
     let change = |text: &str| match text.strip_prefix("undrain:") {
         Some(name) => Change::Undrain(name.to_owned()),
         None => Change::Event(parse_event(text, &workload.nodes, &[]).unwrap()),

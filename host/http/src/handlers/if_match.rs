@@ -3,7 +3,7 @@
 use crate::etag;
 use headwater_metadata::Position;
 use headwater_node_protocol::offset::Lineage;
-use headwater_node_stream::{Appended, NOWHERE, StreamError, WriteError};
+use headwater_node_stream::{Appended, NOWHERE, StreamError};
 use http::HeaderMap;
 
 /// The `If-Match` header of an append.
@@ -27,10 +27,10 @@ impl IfMatch {
     }
 
     /// Returns the stream's tail if the result of the append shows that the header does not match it.
-    pub fn mismatch(self, result: &Result<Appended, WriteError>) -> Option<Position> {
+    pub fn mismatch(self, result: &Result<Appended, StreamError>) -> Option<Position> {
         let required = self.required?;
         let tail = match result {
-            Err(WriteError::Stream(StreamError::NotExpected { tail })) => *tail,
+            Err(StreamError::NotExpected { tail }) => *tail,
             // A repeated close skips the stream's check, but must not confirm an end that the client has not seen.
             Ok(Appended { tail, duplicate: true, producer: None, .. }) => *tail,
             _ => return None,

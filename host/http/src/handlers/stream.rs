@@ -27,8 +27,7 @@ use headwater_node_protocol::offset::{Lineage, Offset, Token};
 use headwater_node_protocol::query::{self, Live, Query};
 use headwater_node_stream::quota::Enforcement;
 use headwater_node_stream::{
-    Append, AppendRequest, Create, CreateOptions, Created, ForkFrom, Info, NOWHERE, Read, ReadFrom,
-    StreamError, Streams, WriteError,
+    Append, Create, Created, ForkFrom, Info, NOWHERE, Read, ReadFrom, StreamError, Streams,
 };
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header, request};
 use std::sync::Arc;
@@ -110,12 +109,12 @@ impl Handler<'_> {
         // Producers get 200 for new data and 204 for a close without data.
         let sends_data = producer.is_some() && !body.as_ref().is_ok_and(bytes::Bytes::is_empty);
         let content_type = content_type.map(str::to_owned);
-        let append = Append { content_type, body, eof, producer, seq, expected };
         let enforcement = match self.head.extensions.get::<WakeEvent>() {
             Some(_) => Enforcement::Exempt,
             None => Enforcement::Enforced,
         };
-        let request = AppendRequest { append, enforcement, close_reason: reason };
+        let append =
+            Append { content_type, body, eof, producer, seq, expected, enforcement, close_reason: reason };
 
         let turn = exchange.turn.as_deref();
         let placed = || {
@@ -123,7 +122,7 @@ impl Handler<'_> {
                 turn.placed(self.streams.session());
             }
         };
-        let appending = self.streams.append_with(target.id, request, &placed);
+        let appending = self.streams.append(target.id, append, &placed);
         let Ok(appended) = self.step(target, exchange.deadline(), appending).await else {
             return Err(Problem::outcome_unknown("append timed out; it may still be stored").into());
         };
@@ -131,7 +130,7 @@ impl Handler<'_> {
         if let Some(tail) = if_match.and_then(|if_match| if_match.mismatch(&appended)) {
             return Err(Problem::not_matched(&self.lineage(target), tail).into());
         }
-        let appended = appended.map_err(|e| self.write_failed(e, Some(target)))?;
+        let appended = appended.map_err(|e| self.failed(e, Some(target)))?;
 
         let respond = if if_match.is_some() { data::appended_with_tag } else { data::appended };
         // A repeated close reports the reason of the first one.
@@ -177,16 +176,15 @@ impl Handler<'_> {
                 inherits_content_type: given.is_none(),
             }),
         };
-        let create = Create { name, content_type, expiry, eof, body, fork, retention };
-        let options = CreateOptions { closing, must_exist: requested.contains_key(header::IF_MATCH) };
-        let created =
-            self.shared.with_quorum(exchange.deadline(), self.streams.create_with(create, options)).await?;
-        if options.must_exist && matches!(created, Err(WriteError::Stream(StreamError::NotFound))) {
+        let must_exist = requested.contains_key(header::IF_MATCH);
+        let create = Create { name, content_type, expiry, eof, body, fork, retention, closing, must_exist };
+        let created = self.shared.with_quorum(exchange.deadline(), self.streams.create(create)).await?;
+        if must_exist && matches!(created, Err(StreamError::NotFound)) {
             return Err(Problem::nothing_to_match().into());
         }
 
         // Offsets in the error of a fork refer to its source.
-        let created = created.map_err(|e| self.write_failed(e, source.as_ref().or(known)))?;
+        let created = created.map_err(|e| self.failed(e, source.as_ref().or(known)))?;
         self.respond_to_create(created, closing)
     }
 
@@ -360,7 +358,7 @@ impl Handler<'_> {
         self.check_stream_tag(target).await?;
         let required = etag::required_tail(&self.head.headers, &self.lineage(target));
         let deleted =
-            self.shared.with_quorum(self.deadline, self.streams.delete_if(target.id, required)).await?;
+            self.shared.with_quorum(self.deadline, self.streams.delete(target.id, required)).await?;
         if let Err(StreamError::NotExpected { tail }) = deleted {
             return Err(Problem::not_matched(&self.lineage(target), tail).into());
         }
@@ -374,7 +372,7 @@ impl Handler<'_> {
         target: &Target,
         cause: PlacementCause,
     ) -> Result<Option<(NodeId, Digest)>, Failure> {
-        let placed = self.shared.with_quorum(self.deadline, self.streams.place_for(target.id, cause)).await?;
+        let placed = self.shared.with_quorum(self.deadline, self.streams.place(target.id, cause)).await?;
         placed.map_err(|e| self.failed(e, Some(target)))
     }
 }
@@ -475,13 +473,6 @@ impl Handler<'_> {
         // An owner of an earlier release would refuse every request with the tag.
         if view.version() >= V22 {
             response.headers_mut().insert(names::STREAM_TAG, etag::of_stream(lineage, info.id));
-        }
-    }
-
-    fn write_failed(&self, error: WriteError, target: Option<&Target>) -> Failure {
-        match error {
-            WriteError::Stream(error) => self.failed(error, target),
-            WriteError::Quota(exceeded) => exceeded.into(),
         }
     }
 

@@ -52,14 +52,14 @@ impl PolicyInput<'_> {
         let policies = &self.shared.policies;
         let route = validate::route(self.shared.node, ownership, |memory, here| {
             let request = RouteRequest { here, operation, ownership, memory, request: Some(self) };
-            policies.route_request(request, |node| view.session_of(node).is_some())
+            policies.route(request, |node| view.session_of(node).is_some())
         });
 
         if route.overruled {
             count(&self.shared.counters.overruled);
         }
         if let Action::Reject(status, reason) = &route.action {
-            policies.routed_request(operation, ownership, &route.action, Some(self));
+            policies.routed(operation, ownership, &route.action, Some(self));
             return Err(Problem::rejected(*status, reason));
         }
 

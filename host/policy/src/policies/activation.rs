@@ -54,8 +54,7 @@ impl Policies {
         let (compiled, prepared) = entry.configure(&settings.config)?;
         let routing =
             Pool::new(compiled.routing.with(prepared), Limits::STANDARD, self.options.routing_instances);
-        let trial =
-            routing.program().needs_request().then(|| self.trial_configured(digest, &settings.config).ok());
+        let trial = routing.program().needs_request().then(|| self.trial(digest, &settings.config).ok());
         let routes =
             trial.flatten().map(|trial| route_scopes(&trial, &settings.config)).filter(|it| !it.is_empty());
 
@@ -68,12 +67,7 @@ impl Policies {
 
     /// Sets or clears the policy that is evaluated on the decisions of node `here`. A change resets the findings.
     /// Blocks unless the configuration is cached.
-    pub fn set_shadow_configured(
-        &self,
-        policy: Option<Digest>,
-        config: &Config,
-        here: NodeId,
-    ) -> Result<(), NotReady> {
+    pub fn set_shadow(&self, policy: Option<Digest>, config: &Config, here: NodeId) -> Result<(), NotReady> {
         let Some(digest) = policy else {
             self.shadow.store(None);
             return Ok(());

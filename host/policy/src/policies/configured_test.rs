@@ -177,7 +177,7 @@ fn push_does_not_require_a_configuration() {
     let policies = policies();
     let digest = digest_of(&component);
 
-    let pushed = policies.check_pushed(&component, 1, &|| true).unwrap();
+    let pushed = policies.check(&component, None, 1, &|| true).unwrap();
     assert_eq!(pushed.missing_config.as_deref(), Some("zone"));
 
     policies.prepare(digest, component.into()).unwrap();

@@ -32,13 +32,60 @@ impl Policies {
     /// Decides where a request goes. Never blocks, and may return a cached result. `is_node` reports whether a
     /// node exists.
     #[doc(hidden)]
-    pub fn route_request(&self, input: RouteRequest<'_>, is_node: impl Fn(NodeId) -> bool) -> RouteOutcome {
-        self.evaluate(input, input.memory == Memory::Kept, is_node)
+    pub fn route(&self, input: RouteRequest<'_>, is_node: impl Fn(NodeId) -> bool) -> RouteOutcome {
+        let native = || Action::Route(native_route(input.here, input.ownership));
+        let active = self.active.load();
+        let Some(active) = active.as_deref() else {
+            return RouteOutcome { action: native(), policy: None, fallback: None, used_request: false };
+        };
+
+        count(&self.counters.routes);
+        let pool = &active.routing;
+        let digest = active.entry.digest;
+        let used_request = pool.program().needs_request();
+        let masked = input.request.filter(|_| used_request).map(|it| Masked(it, pool.program().fields()));
+        let input = RouteRequest { request: masked.as_ref().map(|it| it as &dyn RequestSource), ..input };
+
+        // Such a policy is never suspended, because one client's requests would then fail everyone's.
+        let fails_closed = used_request && active.settings.on_failure == OnFailure::Refuse;
+        let call = || {
+            if input.request.is_some_and(|it| header_bytes(it, pool.program().headers()) > MAX_HEADER_BYTES) {
+                let reason =
+                    format!("the headers that the routing policy reads exceed {MAX_HEADER_BYTES} bytes");
+                return Ok(Action::Reject(431, reason.into()));
+            }
+            pool.route_timed(&*self.options.clock, &self.counters, input, !fails_closed)
+        };
+
+        // Interface 0.2.0 lets a policy keep state between calls. The built-in one keeps none.
+        let is_pure = active.settings.can_refuse || digest == builtin().0;
+        let replay_or_call = || {
+            let now = self.options.clock.monotonic();
+            active.recent_faults.replay(input, pool.program(), now).map_or_else(call, Err)
+        };
+        let use_cache = is_pure && input.memory == Memory::Kept;
+        let result = if use_cache { pool.cached(input, replay_or_call) } else { call() };
+
+        let (action, fallback) = match result.and_then(|it| Ok(validate_action(it, input.here, is_node)?)) {
+            Ok(action) => (action, None),
+            Err(fault) => {
+                self.route_failed(active, input, &fault);
+                let action = match fails_closed {
+                    true => Action::Reject(
+                        503,
+                        format!("the routing policy failed: {}", fault.cause.as_str()).into(),
+                    ),
+                    false => native(),
+                };
+                (action, Some(fault.cause))
+            }
+        };
+        RouteOutcome { action, policy: Some(digest), fallback, used_request }
     }
 
     /// Reports the final action for a request to the shadow policy, and records it in the request's class.
     #[doc(hidden)]
-    pub fn routed_request(
+    pub fn routed(
         &self,
         operation: Operation,
         ownership: Ownership,
@@ -108,61 +155,6 @@ impl Policies {
         !settings.can_refuse
             || self.routes_with(state)
             || (settings.on_failure == OnFailure::Fallback && self.cannot_route(state))
-    }
-
-    pub(crate) fn evaluate(
-        &self,
-        input: RouteRequest<'_>,
-        use_cache: bool,
-        is_node: impl Fn(NodeId) -> bool,
-    ) -> RouteOutcome {
-        let native = || Action::Route(native_route(input.here, input.ownership));
-        let active = self.active.load();
-        let Some(active) = active.as_deref() else {
-            return RouteOutcome { action: native(), policy: None, fallback: None, used_request: false };
-        };
-
-        count(&self.counters.routes);
-        let pool = &active.routing;
-        let digest = active.entry.digest;
-        let used_request = pool.program().needs_request();
-        let masked = input.request.filter(|_| used_request).map(|it| Masked(it, pool.program().fields()));
-        let input = RouteRequest { request: masked.as_ref().map(|it| it as &dyn RequestSource), ..input };
-
-        // Such a policy is never suspended, because one client's requests would then fail everyone's.
-        let fails_closed = used_request && active.settings.on_failure == OnFailure::Refuse;
-        let call = || {
-            if input.request.is_some_and(|it| header_bytes(it, pool.program().headers()) > MAX_HEADER_BYTES) {
-                let reason =
-                    format!("the headers that the routing policy reads exceed {MAX_HEADER_BYTES} bytes");
-                return Ok(Action::Reject(431, reason.into()));
-            }
-            pool.route_timed(&*self.options.clock, &self.counters, input, !fails_closed)
-        };
-
-        // Interface 0.2.0 lets a policy keep state between calls. The built-in one keeps none.
-        let is_pure = active.settings.can_refuse || digest == builtin().0;
-        let replay_or_call = || {
-            let now = self.options.clock.monotonic();
-            active.recent_faults.replay(input, pool.program(), now).map_or_else(call, Err)
-        };
-        let result = if use_cache && is_pure { pool.cached(input, replay_or_call) } else { call() };
-
-        let (action, fallback) = match result.and_then(|it| Ok(validate_action(it, input.here, is_node)?)) {
-            Ok(action) => (action, None),
-            Err(fault) => {
-                self.route_failed(active, input, &fault);
-                let action = match fails_closed {
-                    true => Action::Reject(
-                        503,
-                        format!("the routing policy failed: {}", fault.cause.as_str()).into(),
-                    ),
-                    false => native(),
-                };
-                (action, Some(fault.cause))
-            }
-        };
-        RouteOutcome { action, policy: Some(digest), fallback, used_request }
     }
 
     #[cold]

@@ -32,6 +32,18 @@ pub struct RouteRequest<'a> {
     pub request: Option<&'a dyn RequestSource>,
 }
 
+impl<'a> RouteRequest<'a> {
+    /// A call that may use a pooled instance.
+    pub fn new(
+        here: NodeId,
+        operation: Operation,
+        ownership: Ownership,
+        request: Option<&'a dyn RequestSource>,
+    ) -> RouteRequest<'a> {
+        RouteRequest { here, operation, ownership, memory: Memory::Kept, request }
+    }
+}
+
 /// An HTTP request. It is only read for a policy that needs it.
 pub trait RequestSource {
     /// The stream name.

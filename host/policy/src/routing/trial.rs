@@ -1,13 +1,13 @@
 //! Routes requests without a cluster.
 
-use super::{Action, Memory, Operation, Ownership, RequestData, RouteRequest, native_route, validate_action};
+use super::{Action, Operation, Ownership, RequestData, RouteRequest, native_route, validate_action};
 use crate::fault::Fault;
 use crate::trial::Trial;
 use headwater_metadata::NodeId;
 
 impl Trial {
     /// Returns the policy's action, or the native one and the fault that caused the fallback.
-    pub(crate) fn route_request(
+    pub(crate) fn route(
         &self,
         here: NodeId,
         operation: Operation,
@@ -15,7 +15,7 @@ impl Trial {
         request: &RequestData,
         is_node: impl Fn(NodeId) -> bool,
     ) -> (Action, Option<Fault>) {
-        let input = RouteRequest { here, operation, ownership, memory: Memory::Kept, request: Some(request) };
+        let input = RouteRequest::new(here, operation, ownership, Some(request));
         let program = self.routing.program();
         program.print("route", |store, instance| super::call(store, instance, program, input));
         let result = self.routing.invoke(&self.counters, input);

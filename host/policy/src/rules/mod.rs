@@ -119,7 +119,7 @@ impl RouteProbe {
 
     /// The index of the route that applies to a request.
     fn find(&self, operation: Operation, request: &RequestData) -> Option<usize> {
-        match self.0.route_request(NodeId(1), operation, Ownership::Unplaced, request, |_| true) {
+        match self.0.route(NodeId(1), operation, Ownership::Unplaced, request, |_| true) {
             (Action::Reject(_, reason), _) => reason.parse().ok(),
             _ => None,
         }

@@ -41,8 +41,6 @@ pub(crate) use export::{export_decision, export_placement, export_route};
 pub use file::Suite;
 pub use run::{Outcome, run};
 
-pub use crate::compat::{Asked, Owned, Way};
-
 use crate::routing::{Decision, Operation, Ownership};
 use crate::trial::Node;
 use headwater_metadata::NodeId;

@@ -222,7 +222,7 @@ fn route(policy: &Trial, case: &RouteCase, nodes: &[Node]) -> Outcome {
     let ownership = case.ownership.into();
     let is_node = |id: NodeId| nodes.is_empty() || nodes.iter().any(|node| node.id == id.0);
     let (action, fault) =
-        policy.route_request(NodeId(case.here), case.operation.into(), ownership, &case.request, is_node);
+        policy.route(NodeId(case.here), case.operation.into(), ownership, &case.request, is_node);
     let (actual, reason) = match &action {
         Action::Route(Decision::Here) => (ActionSpec::Here, None),
         Action::Route(Decision::Redirect(node)) => (ActionSpec::Redirect(node.0), None),

@@ -8,7 +8,7 @@ use headwater_metadata::{Candidate, StreamId, Subject};
 use std::collections::BTreeMap;
 
 fn builtin() -> Trial {
-    Trial::load(crate::builtin().1).expect("loads")
+    Trial::load(crate::builtin().1, &Config::default()).expect("loads")
 }
 
 fn outcomes(text: &str) -> Vec<Outcome> {

@@ -15,8 +15,6 @@ pub use replay::{recorded, replay};
 pub use split::{Grouping, Split};
 pub use spread::{Share, Spread};
 
-pub use crate::compat::Unclear;
-
 use crate::check::Description;
 use crate::counters::Cause;
 use crate::trial::{Groups, Node, ResourceError, Situation, Trial};

@@ -147,6 +147,7 @@ fn node(history: &History, id: u64, slots: u32) -> Node {
 mod tests {
     use super::*;
     use crate::builtin;
+    use headwater_metadata::decision::Config;
 
     fn record(id: u64, owner: u64, candidates: &[(u64, u32, u64)]) -> PlacementRecord {
         PlacementRecord {
@@ -168,7 +169,7 @@ mod tests {
             record(3, 1, &[(1, 1, 1), (2, 1, 1)]),
         ];
         let history = History { placements, ..History::default() };
-        let builtin = Trial::load(builtin().1).expect("loads");
+        let builtin = Trial::load(builtin().1, &Config::default()).expect("loads");
         let again = replay(&builtin, &history).expect("runs");
         assert_eq!(again.steps[0].moved, 0);
         assert_eq!(again.steps[0].owners, recorded(&history).steps[0].owners);
@@ -179,7 +180,7 @@ mod tests {
         // Every stream was recorded on node 1, and the recorded counts reflect that.
         let placements = (0..10).map(|n| record(n, 1, &[(1, 1, n), (2, 1, 0)])).collect();
         let history = History { placements, ..History::default() };
-        let builtin = Trial::load(builtin().1).expect("loads");
+        let builtin = Trial::load(builtin().1, &Config::default()).expect("loads");
         let step = &replay(&builtin, &history).expect("runs").steps[0];
         let streams: Vec<u64> = step.spread.nodes.iter().map(|share| share.streams).collect();
         assert_eq!(
@@ -194,7 +195,7 @@ mod tests {
         // Each stream ends before the next is placed, so node 1 always has the lowest ratio.
         let placements = (0..10).map(|n| record(n, 2, &[(1, 1, 0), (2, 1, 0)])).collect();
         let history = History { placements, ..History::default() };
-        let builtin = Trial::load(builtin().1).expect("loads");
+        let builtin = Trial::load(builtin().1, &Config::default()).expect("loads");
         let owners = &replay(&builtin, &history).expect("runs").steps[0].owners;
         assert_eq!(*owners, vec![Some(1); 10]);
     }

@@ -1,4 +1,5 @@
 use super::*;
+use headwater_metadata::decision::Config;
 
 fn setup(nodes: &str, streams: u64, events: &[&str]) -> Setup {
     let nodes = parse_nodes(nodes).expect("nodes");
@@ -11,7 +12,7 @@ fn setup(nodes: &str, streams: u64, events: &[&str]) -> Setup {
 }
 
 fn run(setup: &Setup) -> Result<Vec<Step>, SimulateError> {
-    let builtin = Trial::load(crate::builtin().1).expect("loads");
+    let builtin = Trial::load(crate::builtin().1, &Config::default()).expect("loads");
     simulate(&builtin, setup).map(|simulated| simulated.steps)
 }
 
@@ -91,7 +92,7 @@ fn parses_nodes_and_events() {
 
 #[test]
 fn simulation_stops_at_its_deadline() {
-    let builtin = Trial::load(crate::builtin().1).expect("loads");
+    let builtin = Trial::load(crate::builtin().1, &Config::default()).expect("loads");
     let asked = std::cell::Cell::new(0);
     let time = || asked.replace(asked.get() + 1) < 7;
     assert_eq!(simulate_while(&builtin, &setup("a,b", 10, &[]), &time), Err(SimulateError::TooSlow));

@@ -1,9 +1,9 @@
 //! Compares the decisions of a component with those of its native build, on random inputs.
 
 use bytes::Bytes;
-use headwater_metadata::decision::{Config, Trigger};
+use headwater_metadata::decision::{Config, Settings, Trigger};
 use headwater_metadata::{Candidate, Choice, Load, NodeId, Placement, Reported, StreamId, Subject};
-use headwater_policy::{Decision, Operation, Options, Ownership, Policies, Trial, digest_of};
+use headwater_policy::{Decision, Operation, Options, Ownership, Policies, RouteRequest, Trial, digest_of};
 use headwater_policy_sdk as sdk;
 use headwater_policy_sdk::{Policy, v3};
 use highest_id::HighestId;
@@ -163,7 +163,7 @@ pub fn decide_alike<P: Policy>(component: &[u8]) {
     let policies = Policies::new(Options::default()).expect("engines");
     let digest = digest_of(component);
     policies.prepare(digest, Bytes::copy_from_slice(component)).expect("compiles");
-    policies.set_active(digest).expect("ready");
+    policies.activate(digest, &Settings::default()).expect("ready");
     let mut numbers = Numbers(1);
     for _ in 0..inputs() {
         let (subject, candidates) = case(&mut numbers);
@@ -176,8 +176,12 @@ pub fn decide_alike<P: Policy>(component: &[u8]) {
             sdk::Decision::Redirect(node) => Decision::Redirect(NodeId(node)),
             sdk::Decision::Forward(node) => Decision::Forward(NodeId(node)),
         };
-        let routed = policies.route(here, operation.0, ownership.0, |_| true);
-        assert_eq!((routed.decision, routed.fallback), (native, None), "{here} {operation:?} {ownership:?}");
+        let routed = policies.route(RouteRequest::new(here, operation.0, ownership.0, None), |_| true);
+        assert_eq!(
+            (routed.action.decision(), routed.fallback),
+            (native, None),
+            "{here} {operation:?} {ownership:?}"
+        );
     }
     let counts = policies.counters();
     assert_eq!((counts.placements, counts.routes), (inputs(), inputs()));
@@ -191,7 +195,7 @@ const RULES: &str = "place = [
 
 /// A 0.3.0 component and its native build give the same choices and reasons.
 fn place_alike<P: v3::Policy>(component: &[u8], config: &str) {
-    let trial = Trial::load_configured(component, &Config::new(config)).expect("loads");
+    let trial = Trial::load(component, &Config::new(config)).expect("loads");
     let native = P::configure(config).expect("a valid configuration");
     let triggers = [
         (Trigger::FirstUse, v3::Trigger::FirstUse),

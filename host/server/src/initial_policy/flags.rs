@@ -98,7 +98,7 @@ impl PolicyFlags {
     pub(super) fn validate(&self, env: &Env, policies: &Policies) -> Result<Validated> {
         let file = self.file();
         let PolicyFiles { component, config, .. } = self.read(env)?;
-        let checked = policies.check_and_cache(&component, Some(&config), NODES, &|| true);
+        let checked = policies.check(&component, Some(&config), NODES, &|| true);
         let checked = checked.with_context(|| match &self.initial_policy_config {
             Some(config) => format!("{} with {}", file.display(), config.display()),
             None => file.display().to_string(),
@@ -113,7 +113,7 @@ impl PolicyFlags {
         );
 
         if description.name == "rules" && !config.is_empty() {
-            let trial = Trial::load_configured(&component, &config)?;
+            let trial = Trial::load(&component, &config)?;
             rules::check(&trial, &config).with_context(|| file.display().to_string())?;
             for warning in rules::hidden_routes(&trial, &config) {
                 tracing::warn!(%warning, "the initial policy has a hidden route");

@@ -90,9 +90,6 @@ async fn small_records_overtake_only_other_streams() {
     let records = [(1, HUGE), (2, HUGE), (1, SMALL), (3, SMALL)];
     let groups = Fixture::new(WalSettings::default()).groups_of(&records).await;
     assert_eq!(groups, [[(3, 3)], [(1, 0)], [(2, 1)], [(1, 2)]]);
-
-    let groups = Fixture::new(WalOptions::default().into()).groups_of(&records).await;
-    assert_eq!(groups.concat(), [(1, 0), (2, 1), (1, 2), (3, 3)], "`Wal::start` keeps the order");
 }
 
 #[tokio::test(start_paused = true)]

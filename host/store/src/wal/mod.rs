@@ -26,7 +26,6 @@ mod scan;
 pub mod seal;
 pub(crate) mod writer;
 
-pub use crate::compat::WalOptions;
 #[doc(hidden)]
 pub use anchor::reaches;
 pub use counters::WalCounterSnapshot;
@@ -109,8 +108,6 @@ pub struct WalSettings {
     pub memory_bytes: usize,
     /// Minimum average time between writes. A full group or a shutdown does not wait.
     pub interval: Duration,
-    /// Whether small records may overtake the large ones of other streams.
-    pub reorders: bool,
 }
 
 impl Default for WalSettings {
@@ -120,7 +117,6 @@ impl Default for WalSettings {
             object_bytes: 8 << 20,
             memory_bytes: 128 << 20,
             interval: Duration::ZERO,
-            reorders: true,
         }
     }
 }

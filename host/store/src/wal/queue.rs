@@ -71,10 +71,10 @@ impl Lanes {
         self.fast.oldest().min(self.slow.oldest()).min(self.submitted)
     }
 
-    pub fn push(&mut self, queued: QueuedRecord, may_be_overtaken: bool) {
+    pub fn push(&mut self, queued: QueuedRecord) {
         let stream = queued.record.stream;
         let size = queued.record.size();
-        let lane = if (may_be_overtaken && size > SMALL) || self.slow_streams.contains_key(&stream) {
+        let lane = if size > SMALL || self.slow_streams.contains_key(&stream) {
             self.slow_streams.insert(stream, self.submitted);
             &mut self.slow
         } else {

@@ -34,7 +34,7 @@ fn bucket() -> (Store, Faults) {
 }
 
 fn start(store: &Store, session: Session) -> Wal {
-    Wal::start(store, session, NONCE, WalOptions::default(), Arc::new(()))
+    Wal::spawn(store, session, NONCE, WalSettings::default(), Arc::new(()))
 }
 
 fn record(stream: u64, start: u64, text: &str) -> Record {
@@ -114,8 +114,8 @@ async fn waiting_records_share_the_next_object() {
     let (store, _, faults) = stores();
     let gate = Gate::default();
     faults.add(Op::Put, "wal/", Fault::Late(gate.clone()), 1);
-    let options = WalOptions { in_flight: Some(1), ..WalOptions::default() };
-    let wal = Wal::start(&store, N1, NONCE, options, Arc::new(()));
+    let settings = WalSettings { in_flight: Some(1), ..WalSettings::default() };
+    let wal = Wal::spawn(&store, N1, NONCE, settings, Arc::new(()));
     let first = submit(&wal, record(1, 0, "x")).await;
     settle().await;
     let mut others = Vec::new();
@@ -138,8 +138,8 @@ async fn overlap(in_flight: usize) -> (u64, u64) {
     let (store, sound, faults) = stores();
     let gate = Gate::default();
     faults.add(Op::Put, layout::wal(N1, WalSeq(0)), Fault::Late(gate.clone()), 1);
-    let options = WalOptions { in_flight: Some(in_flight), ..WalOptions::default() };
-    let wal = Wal::start(&store, N1, NONCE, options, Arc::new(()));
+    let settings = WalSettings { in_flight: Some(in_flight), ..WalSettings::default() };
+    let wal = Wal::spawn(&store, N1, NONCE, settings, Arc::new(()));
     let mut first = submit(&wal, record(1, 0, "a")).await;
     settle().await;
     let mut second = submit(&wal, record(1, 1, "b")).await;
@@ -176,7 +176,7 @@ async fn sink_is_notified_in_order_before_tickets() {
     let gate = Gate::default();
     faults.add(Op::Put, layout::wal(N1, WalSeq(0)), Fault::Late(gate.clone()), 1);
     let sink = Arc::new(RecordingSink::default());
-    let wal = Wal::start(&store, N1, NONCE, WalOptions::default(), sink.clone());
+    let wal = Wal::spawn(&store, N1, NONCE, WalSettings::default(), sink.clone());
     let first = submit(&wal, record(1, 0, "a")).await;
     settle().await;
     let second = submit(&wal, record(1, 1, "b")).await;
@@ -294,8 +294,8 @@ async fn sequence_number_never_changes_contents() {
     let gate = Gate::default();
     faults.add(Op::Put, "wal/", Fault::Late(gate.clone()), 1);
     faults.add(Op::Put, "wal/", Fault::Unavailable, 3);
-    let options = WalOptions { in_flight: Some(1), ..WalOptions::default() };
-    let wal = Wal::start(&store, N1, NONCE, options, Arc::new(()));
+    let settings = WalSettings { in_flight: Some(1), ..WalSettings::default() };
+    let wal = Wal::spawn(&store, N1, NONCE, settings, Arc::new(()));
     let first = submit(&wal, record(1, 0, "r1")).await;
     settle().await;
     store.env().clock.sleep(Duration::from_secs(16)).await;
@@ -370,8 +370,8 @@ async fn one_proof_serves_all_earlier_callers() {
     let (store, _, faults) = stores();
     let gate = Gate::default();
     faults.add(Op::Put, "wal/", Fault::Late(gate.clone()), 1);
-    let options = WalOptions { in_flight: Some(1), ..WalOptions::default() };
-    let wal = Wal::start(&store, N1, NONCE, options, Arc::new(()));
+    let settings = WalSettings { in_flight: Some(1), ..WalSettings::default() };
+    let wal = Wal::spawn(&store, N1, NONCE, settings, Arc::new(()));
     let first = submit(&wal, record(1, 0, "x")).await;
     settle().await;
     let mut proofs = Vec::new();
@@ -600,8 +600,8 @@ async fn writes_during_the_end_search_are_replayed() {
 async fn slow_store_applies_backpressure() {
     let (store, _, faults) = stores();
     faults.add(Op::Put, "wal/", Fault::Unavailable, 200);
-    let options = WalOptions { memory_bytes: 1000, ..WalOptions::default() };
-    let wal = Wal::start(&store, N1, NONCE, options, Arc::new(()));
+    let settings = WalSettings { memory_bytes: 1000, ..WalSettings::default() };
+    let wal = Wal::spawn(&store, N1, NONCE, settings, Arc::new(()));
     assert!(matches!(wal.reserve(1001).await, Err(WalError::TooLarge { size: 1001, limit: 1000 })));
     let permit = wal.reserve(1000).await.expect("memory");
     let ticket = wal.submit(permit, record(1, 0, "x"));
@@ -618,8 +618,8 @@ async fn object_size_is_bounded_except_for_one_large_record() {
     let (store, _, faults) = stores();
     let gate = Gate::default();
     faults.add(Op::Put, "wal/", Fault::Late(gate.clone()), 1);
-    let options = WalOptions { in_flight: Some(1), object_bytes: 1000, ..WalOptions::default() };
-    let wal = Wal::start(&store, N1, NONCE, options, Arc::new(()));
+    let settings = WalSettings { in_flight: Some(1), object_bytes: 1000, ..WalSettings::default() };
+    let wal = Wal::spawn(&store, N1, NONCE, settings, Arc::new(()));
     let mut tickets = vec![submit(&wal, record(1, 0, "x")).await];
     settle().await;
     let large = "y".repeat(5000);

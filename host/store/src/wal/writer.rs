@@ -232,7 +232,7 @@ impl Wal {
             None if queue.closing => drop(send.send(Err(WalError::Shutdown))),
             None => {
                 let queued = QueuedRecord { record, responder: send, permit };
-                queue.records.push(queued, self.shared.settings.reorders);
+                queue.records.push(queued);
             }
         }
 

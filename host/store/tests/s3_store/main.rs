@@ -11,7 +11,7 @@ use headwater_metadata::{
 };
 use headwater_store::recover::{Replayed, delete_log, delete_rest, replay};
 use headwater_store::wal::seal::seal;
-use headwater_store::{Record, Store, Ticket, Wal, WalOptions, collect, layout};
+use headwater_store::{Record, Store, Ticket, Wal, WalSettings, collect, layout};
 use server::{CREDENTIALS, Quirk, Scripted, Server, script};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -55,7 +55,7 @@ async fn append(wal: &Wal, n: u64) -> WalSeq {
 }
 
 fn start(store: &Store) -> Wal {
-    Wal::start(store, N1, 7, WalOptions::default(), Arc::new(()))
+    Wal::spawn(store, N1, 7, WalSettings::default(), Arc::new(()))
 }
 
 /// Cases: OBJ-03.
@@ -163,7 +163,7 @@ async fn misleading_listing_hides_and_deletes_no_record() {
         let others =
             [Session { node: NodeId(10), epoch: Epoch(9) }, Session { node: NodeId(1), epoch: Epoch(90) }];
         for other in others {
-            let wal = Wal::start(&store, other, 7, WalOptions::default(), Arc::new(()));
+            let wal = Wal::spawn(&store, other, 7, WalSettings::default(), Arc::new(()));
             append(&wal, 0).await;
         }
         {

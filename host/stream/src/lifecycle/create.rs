@@ -8,7 +8,6 @@ use crate::lifecycle::expiry;
 use crate::lifecycle::fork::inherited;
 use crate::quota::QuotaExceeded;
 use crate::write::append::APPEND_LIMIT;
-use crate::write::error::WriteError;
 use crate::{Inner, seconds};
 use headwater_env::{count, fail_point};
 use headwater_metadata::version::V20;
@@ -21,27 +20,14 @@ use headwater_store::object::{self, Object, Writer};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What a create can ask for besides the fields of [`Create`].
-#[derive(Clone, Copy, Debug, Default)]
-pub struct CreateOptions {
-    /// The close timer and the close reason. A limit or a reason needs cluster version 20.
-    pub closing: CloseOptions,
-    /// Fail with `NotFound` instead of creating a stream.
-    pub must_exist: bool,
-}
-
 impl Inner {
-    pub(crate) async fn create(
-        self: &Arc<Self>,
-        create: Create,
-        CreateOptions { closing, must_exist }: CreateOptions,
-    ) -> Result<Created, WriteError> {
+    pub(crate) async fn create(self: &Arc<Self>, create: Create) -> Result<Created, StreamError> {
         if create.body.len() as u64 > APPEND_LIMIT {
-            return Err(StreamError::TooLarge { limit: APPEND_LIMIT }.into());
+            return Err(StreamError::TooLarge { limit: APPEND_LIMIT });
         }
 
         let deadline = self.deadline();
-        if must_exist {
+        if create.must_exist {
             self.barrier().await?;
         }
 
@@ -50,12 +36,12 @@ impl Inner {
             let existing = self.log.view().stream_by_name(&create.name).map(|stream| stream.id);
             let id = match existing {
                 Some(id) => id,
-                None if must_exist => return Err(StreamError::NotFound.into()),
+                None if create.must_exist => return Err(StreamError::NotFound),
                 None => {
                     self.precheck_create(&create.name, deadline).await?;
                     let registered = match &create.fork {
-                        Some(from) => self.register_fork(&create, closing, from, deadline).await?,
-                        None => self.register(&create, closing, None, deadline).await?,
+                        Some(from) => self.register_fork(&create, from, deadline).await?,
+                        None => self.register(&create, None, deadline).await?,
                     };
                     match registered {
                         Registered::New(info) => {
@@ -69,13 +55,13 @@ impl Inner {
                         Registered::Taken(id) => id,
                         Registered::Rejected(why) => {
                             tracing::warn!(name = ?create.name, %why, "stream creation was rejected");
-                            return Err(StreamError::unavailable("the stream could not be created").into());
+                            return Err(StreamError::unavailable("the stream could not be created"));
                         }
                     }
                 }
             };
 
-            match self.existing(id, &create, closing.after).await {
+            match self.existing(id, &create).await {
                 // The stream was deleted or has expired, so the name can be reused.
                 Err(StreamError::NotFound) if !self.remaining(deadline).is_zero() => {
                     if self.log.view().stream_by_name(&create.name).is_some_and(|s| s.id == id && !s.deleted)
@@ -83,7 +69,7 @@ impl Inner {
                         match self.delete_expired(id).await {
                             // `NotFound` means that a concurrent delete won.
                             Ok(()) | Err(StreamError::NotFound) => {}
-                            Err(error) => return Err(error.into()),
+                            Err(error) => return Err(error),
                         }
                     }
                 }
@@ -96,10 +82,10 @@ impl Inner {
     pub(crate) async fn register(
         self: &Arc<Self>,
         create: &Create,
-        mut closing: CloseOptions,
         fork: Option<ForkOf>,
         deadline: Duration,
     ) -> Result<Registered, StreamError> {
+        let mut closing = create.closing;
         let begin = fork.map_or(Position(0), |fork| fork.at);
         // The state machine applies the defaults, because this view may be behind.
         let defaults = self.log.view().defaults_for_create(&create.name, closing);
@@ -187,12 +173,7 @@ impl Inner {
     }
 
     /// Returns the existing stream if its configuration matches the request.
-    async fn existing(
-        self: &Arc<Self>,
-        id: StreamId,
-        create: &Create,
-        close_after: CloseAfter,
-    ) -> Result<Info, StreamError> {
+    async fn existing(self: &Arc<Self>, id: StreamId, create: &Create) -> Result<Info, StreamError> {
         let info = self.info(id).await?;
         let differs = |what| Err(StreamError::ConfigMismatch { what });
         let view = self.log.view();
@@ -228,7 +209,7 @@ impl Inner {
             return differs(RETENTION_HEADERS);
         }
         // A request without a limit matches any, because it may have come from a default.
-        if let CloseAfter::Seconds(seconds) = close_after
+        if let CloseAfter::Seconds(seconds) = create.closing.after
             && view.close_after(id) != Some(seconds)
         {
             return differs("Headwater-Close-After");

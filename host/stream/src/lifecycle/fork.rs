@@ -14,7 +14,7 @@ use crate::read::{AttemptError, Location, ends_at_gap};
 use crate::usage::InUse;
 use futures_util::stream::StreamExt;
 use headwater_env::{count, fail_point};
-use headwater_metadata::{CloseOptions, Expiry, ForkOf, Position, Stream, StreamId, View};
+use headwater_metadata::{Expiry, ForkOf, Position, Stream, StreamId, View};
 use headwater_node_protocol::limits::MAX_FORK_CHAIN;
 use headwater_node_protocol::media::{is_json, same_type};
 use headwater_node_protocol::messages::{Boundaries, Skipped};
@@ -39,13 +39,12 @@ impl Inner {
     pub(crate) async fn register_fork(
         self: &Arc<Self>,
         create: &Create,
-        closing: CloseOptions,
         from: &ForkFrom,
         deadline: Duration,
     ) -> Result<Registered, StreamError> {
         loop {
             self.check_session()?;
-            match self.try_fork(create, closing, from, deadline).await {
+            match self.try_fork(create, from, deadline).await {
                 Ok(Registered::Rejected(why)) => {
                     tracing::debug!(name = ?create.name, %why, "fork was rejected")
                 }
@@ -63,7 +62,6 @@ impl Inner {
     async fn try_fork(
         self: &Arc<Self>,
         create: &Create,
-        closing: CloseOptions,
         from: &ForkFrom,
         deadline: Duration,
     ) -> Result<Registered, AttemptError> {
@@ -132,7 +130,7 @@ impl Inner {
         let (content_type, expiry) = inherited(create, from, current);
         let settled = Create { content_type: content_type.clone(), expiry, ..create.clone() };
         let registered =
-            self.register(&settled, closing, Some(ForkOf { source: source.id, epoch, at }), deadline).await?;
+            self.register(&settled, Some(ForkOf { source: source.id, epoch, at }), deadline).await?;
         if let Registered::New(_) = registered {
             count(&self.counters.forks);
         }

@@ -19,8 +19,6 @@ use headwater_store::object::{Index, ReadError, Writer, read_full_index, read_ti
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-pub use crate::compat::Lost;
-
 /// Minimum reclaimable bytes for a round.
 const MIN_RECLAIM_BYTES: u64 = 1 << 20;
 /// Objects whose indexes are in memory at once.

@@ -40,7 +40,7 @@ fn assert_timely(cluster: &Cluster, id: StreamId, times: &[u64]) {
 async fn compaction_preserves_age() {
     for (age, max_runs) in [(240, 24), (1_000, 30), (3_600, 45)] {
         let cluster = Cluster::new();
-        let p = cluster.start(1, 100, Options::default(), Crash::never());
+        let p = cluster.start(1, 100, Settings::default(), Crash::never());
         let id = p.new_stream("/s", "").await;
         set_age(&p, id, age);
         let times = write(&cluster, &p, id, age / 4, 4).await;
@@ -54,7 +54,7 @@ async fn compaction_preserves_age() {
 #[tokio::test(start_paused = true)]
 async fn compaction_allows_for_a_later_limit_of_a_day() {
     let cluster = Cluster::new();
-    let p = cluster.start(1, 100, Options::default(), Crash::never());
+    let p = cluster.start(1, 100, Settings::default(), Crash::never());
     let id = p.new_stream("/s", "").await;
     let times = write(&cluster, &p, id, 40, 400).await;
     assert!(p.streams.counters().compactions > 0);
@@ -65,7 +65,7 @@ async fn compaction_allows_for_a_later_limit_of_a_day() {
 #[tokio::test(start_paused = true)]
 async fn compaction_of_a_source_preserves_age_for_its_fork() {
     let cluster = Cluster::new();
-    let p = cluster.start(1, 100, Options::default(), Crash::never());
+    let p = cluster.start(1, 100, Settings::default(), Crash::never());
     let id = p.new_stream("/s", "").await;
     let times = write(&cluster, &p, id, 3, 12).await;
     let fork = p.new_fork("/f", "/s").await;
@@ -77,7 +77,7 @@ async fn compaction_of_a_source_preserves_age_for_its_fork() {
 #[tokio::test(start_paused = true)]
 async fn a_late_commit_preserves_age() {
     let cluster = Cluster::new();
-    let p = cluster.start(1, 100, options(), Crash::never());
+    let p = cluster.start(1, 100, settings(), Crash::never());
     let id = p.new_stream("/s", "").await;
     set_age(&p, id, 120);
     let times = write(&cluster, &p, id, 50, 2).await;
@@ -89,7 +89,7 @@ async fn a_late_commit_preserves_age() {
 #[tokio::test(start_paused = true)]
 async fn recovery_preserves_age() {
     let cluster = Cluster::new();
-    let [owner, successor] = [1, 2].map(|node| cluster.start(node, 100, options(), Crash::never()));
+    let [owner, successor] = [1, 2].map(|node| cluster.start(node, 100, settings(), Crash::never()));
     let id = owner.new_stream("/s", "").await;
     set_age(&owner, id, 120);
     let times = write(&cluster, &owner, id, 5, 2).await;

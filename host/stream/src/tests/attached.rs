@@ -21,8 +21,8 @@ impl Reader {
         let cluster = Cluster::latest();
         let env = cluster.env();
         let lease = Arc::new(Until(env.clone(), env.clock.monotonic() + lease));
-        let options = Options { idle_close: IDLE_CLOSE, ..options() };
-        let owner = cluster.start_with(1, 100, options, Crash::never(), Some(lease));
+        let settings = Settings { idle_close: IDLE_CLOSE, ..settings() };
+        let owner = cluster.start_with(1, 100, settings, Crash::never(), Some(lease));
         let id = owner.new_stream("/a", "").await;
         owner.put(id, "a").await;
         owner.put(id, "b").await;
@@ -47,9 +47,9 @@ async fn it_returns_only_new_bytes_up_to_an_open_tail() {
 
     let streams = reader.owner.streams.clone();
     let id = reader.id;
-    let (next, _) = tokio::join!(reader.next(2, 9), streams.append(id, text("c")));
+    let (next, _) = tokio::join!(reader.next(2, 9), streams.append(id, text("c"), &|| {}));
     assert_eq!(next.as_deref(), Some("c"));
-    streams.append(id, Append { eof: true, ..text("d") }).await.expect("closes");
+    streams.append(id, Append { eof: true, ..text("d") }, &|| {}).await.expect("closes");
     assert_eq!(reader.next(3, 9).await, None, "closed");
 }
 

@@ -20,8 +20,8 @@ async fn unknown_objects(cluster: &Cluster) -> Vec<ObjectKey> {
 #[tokio::test(start_paused = true)]
 async fn cleanup_keeps_objects_of_pending_commands() {
     let cluster = Cluster::new();
-    let options = Options { commit_age: Duration::from_millis(100), ..options() };
-    let one = cluster.start(1, 100, options, Crash::never());
+    let settings = Settings { commit_age: Duration::from_millis(100), ..settings() };
+    let one = cluster.start(1, 100, settings, Crash::never());
     let id = one.new_stream("/a", "").await;
     one.put(id, "kept").await;
     one.log.quorum.store(false, Ordering::SeqCst);
@@ -48,8 +48,8 @@ async fn cleanup_keeps_objects_of_pending_commands() {
 #[tokio::test(start_paused = true)]
 async fn read_on_any_node_prevents_expiry() {
     let cluster = Cluster::new();
-    let one = cluster.start(1, 100, options(), Crash::never());
-    let two = cluster.start(2, 100, options(), Crash::never());
+    let one = cluster.start(1, 100, settings(), Crash::never());
+    let two = cluster.start(2, 100, settings(), Crash::never());
     let ttl = Create { expiry: Expiry::Ttl(10), ..create("/ttl", "x") };
     let Ok(Created::New(info)) = one.streams.create(ttl).await else { panic!("not created") };
     for round in 0..10 {
@@ -73,9 +73,9 @@ async fn read_on_any_node_prevents_expiry() {
 #[tokio::test(start_paused = true)]
 async fn commit_after_session_end_does_not_trim_the_wal() {
     let cluster = Cluster::new();
-    let options = Options { commit_age: Duration::from_millis(50), ..options() };
-    let one = cluster.start(1, 100, options.clone(), Crash::never());
-    let two = cluster.start(2, 100, options, Crash::never());
+    let settings = Settings { commit_age: Duration::from_millis(50), ..settings() };
+    let one = cluster.start(1, 100, settings.clone(), Crash::never());
+    let two = cluster.start(2, 100, settings, Crash::never());
     let id = one.new_stream("/a", "").await;
     one.put(id, "a").await;
     one.crash.slow.store(5_000, Ordering::SeqCst);
@@ -98,9 +98,9 @@ async fn commit_after_session_end_does_not_trim_the_wal() {
 #[tokio::test(start_paused = true)]
 async fn uncertain_release_blocks_appends_and_tail_claims() {
     let cluster = Cluster::new();
-    let options = Options { commit_age: Duration::from_millis(50), ..options() };
-    let one = cluster.start(1, 100, options.clone(), Crash::never());
-    let two = cluster.start(2, 100, options, Crash::never());
+    let settings = Settings { commit_age: Duration::from_millis(50), ..settings() };
+    let one = cluster.start(1, 100, settings.clone(), Crash::never());
+    let two = cluster.start(2, 100, settings, Crash::never());
     let id = one.new_stream("/a", "").await;
     one.put(id, "x").await;
     super::pause(Duration::from_secs(2)).await;
@@ -117,7 +117,7 @@ async fn uncertain_release_blocks_appends_and_tail_claims() {
     assert_eq!(two.put(id, "y").await, Position(2));
     assert!(!closing.is_finished());
     let unavailable = |error: Option<StreamError>| matches!(error, Some(StreamError::Unavailable { .. }));
-    assert!(unavailable(one.streams.append(id, text("lost")).await.err()));
+    assert!(unavailable(one.streams.append(id, text("lost"), &|| {}).await.err()));
     assert!(unavailable(one.streams.info(id).await.err()), "the old tail");
     assert!(unavailable(one.streams.read(id, ReadFrom::Now, READ).await.err()));
     assert!(!*one.streams.over().borrow(), "its session continues");
@@ -151,9 +151,9 @@ async fn read_outlasting_the_lease_is_not_up_to_date() {
         let env = cluster.env();
         let lease = Arc::new(Until(env.clone(), env.clock.monotonic() + Duration::from_secs(30)));
         // Nothing is kept in memory: the bytes come from an object.
-        let options = Options { commit_age: Duration::from_millis(50), tail_bytes: 0, ..options() };
-        let one = cluster.start_with(1, 100, options.clone(), Crash::never(), Some(lease));
-        let two = cluster.start(2, 100, options, Crash::never());
+        let settings = Settings { commit_age: Duration::from_millis(50), tail_bytes: 0, ..settings() };
+        let one = cluster.start_with(1, 100, settings.clone(), Crash::never(), Some(lease));
+        let two = cluster.start(2, 100, settings, Crash::never());
         let id = one.new_stream("/a", "").await;
         one.put(id, "x").await;
         super::pause(Duration::from_secs(2)).await;
@@ -181,8 +181,8 @@ async fn read_outlasting_the_lease_is_not_up_to_date() {
 #[tokio::test(start_paused = true)]
 async fn recovery_commands_have_bounded_size() {
     let cluster = Cluster::new();
-    let one = cluster.start(1, 100, options(), Crash::never());
-    let two = cluster.start(2, 100, options(), Crash::never());
+    let one = cluster.start(1, 100, settings(), Crash::never());
+    let two = cluster.start(2, 100, settings(), Crash::never());
     for n in 0..2_500 {
         let create = CreateStream {
             name: format!("/{n}").into(),
@@ -212,29 +212,29 @@ async fn recovery_commands_have_bounded_size() {
 #[tokio::test(start_paused = true)]
 async fn unreadable_checkpoint_blocks_no_other_stream() {
     let cluster = Cluster::new();
-    let one = cluster.start(1, 100, options(), Crash::never());
+    let one = cluster.start(1, 100, settings(), Crash::never());
     let producer = |seq| Append { producer: Some(Producer { id: "p".into(), epoch: 0, seq }), ..text("x") };
     let a = one.new_stream("/a", "").await;
     let b = one.new_stream("/b", "").await;
     for id in [a, b] {
-        one.streams.append(id, producer(0)).await.expect("taken");
+        one.streams.append(id, producer(0), &|| {}).await.expect("taken");
         one.streams.close(id).await.expect("closed");
     }
     for id in [a, b] {
-        one.streams.append(id, producer(1)).await.expect("taken");
+        one.streams.append(id, producer(1), &|| {}).await.expect("taken");
     }
     one.crash.now();
     let known = cluster.view().stream(a).expect("it").checkpoint.expect("of its writers");
-    let two = cluster.start(2, 100, options(), Crash::never());
+    let two = cluster.start(2, 100, settings(), Crash::never());
     cluster.evict(&two, one.session);
     *two.crash.unreadable.lock() = Some(layout::data(known.object));
     let failed = two.streams.recover(one.session).await;
     assert!(matches!(failed, Err(RecoverError::Stream(StreamError::Store(_)))), "{failed:?}");
-    assert!(two.streams.append(b, producer(1)).await.expect("served").duplicate);
+    assert!(two.streams.append(b, producer(1), &|| {}).await.expect("served").duplicate);
     let ownership = cluster.view().stream(a).expect("it").ownership;
     assert_eq!(ownership, Ownership::Opened(one.session), "its WAL records are not discarded");
     *two.crash.unreadable.lock() = None;
     two.streams.recover(one.session).await.expect("recovered");
-    assert!(two.streams.append(a, producer(1)).await.expect("known").duplicate);
+    assert!(two.streams.append(a, producer(1), &|| {}).await.expect("known").duplicate);
     assert_eq!((two.all(a).await, two.all(b).await), ("xx".to_owned(), "xx".to_owned()));
 }

@@ -10,8 +10,8 @@ use headwater_store::layout;
 const PASS: Duration = Duration::from_secs(30);
 
 async fn start(cluster: &Arc<Cluster>, streams: usize) -> (Process, Vec<StreamId>) {
-    let options = Options { tail_bytes: 0, compact_every: PASS, ..options() };
-    let p = cluster.start(1, 100, options, Crash::never());
+    let settings = Settings { tail_bytes: 0, compact_every: PASS, ..settings() };
+    let p = cluster.start(1, 100, settings, Crash::never());
     let mut ids = Vec::new();
     for n in 0..streams {
         ids.push(p.new_stream(&format!("/{n}"), "").await);
@@ -91,7 +91,7 @@ async fn damaged_and_deleted_streams_do_not_fail_their_batch() {
     cluster.damage_at(layout::data(damaged.object).as_ref(), Some(damaged.offset)).await;
     // Confirming the damage keeps the batch open for seconds.
     until(async || p.streams.maintenance.is_rewriting()).await;
-    p.streams.delete(ids[1]).await.unwrap();
+    p.streams.delete(ids[1], None).await.unwrap();
     pause(PASS).await;
     assert_eq!([0, 2, 3].map(|n| runs(&cluster, ids[n]).len()), [16, 1, 1]);
     assert_eq!(p.streams.counters().compactions, 2);
@@ -106,7 +106,7 @@ async fn relocation_reads_each_object_and_its_index_once() {
     let bulk = p.new_stream("/bulk", "").await;
     p.put(bulk, &"x".repeat(1 << 20)).await;
     write(&p, &ids, 1).await;
-    p.streams.delete(bulk).await.unwrap();
+    p.streams.delete(bulk, None).await.unwrap();
     assert_eq!(cost(&cluster, &p, p.streams.relocate(&mut Default::default())).await, (2, 1));
     assert_eq!(p.streams.counters().relocated, 40);
     assert_contents(&p, &ids, 1).await;
@@ -115,7 +115,7 @@ async fn relocation_reads_each_object_and_its_index_once() {
 #[tokio::test(start_paused = true)]
 async fn commit_starts_at_a_third_of_the_memory() {
     let cluster = Cluster::latest();
-    let p = cluster.start(1, 100, Options { uncommitted_bytes: 6 << 20, ..options() }, Crash::never());
+    let p = cluster.start(1, 100, Settings { uncommitted_bytes: 6 << 20, ..settings() }, Crash::never());
     let id = p.new_stream("/a", "").await;
     for commits in [0, 1] {
         p.put(id, &"x".repeat(1 << 20)).await;

@@ -31,8 +31,8 @@ impl Lease for Clock {
 fn start_off(cluster: &Arc<Cluster>, off_ms: i64) -> (Process, Arc<Clock>) {
     cluster.set_clock(1, off_ms);
     let clock = Arc::new(Clock { env: cluster.env_of(1), off_ms, known: AtomicBool::new(false) });
-    let options = Options { idle_close: Duration::from_secs(1), ..options() };
-    let wrong = cluster.start_with(1, 100, options, Crash::never(), Some(clock.clone()));
+    let settings = Settings { idle_close: Duration::from_secs(1), ..settings() };
+    let wrong = cluster.start_with(1, 100, settings, Crash::never(), Some(clock.clone()));
     (wrong, clock)
 }
 
@@ -52,7 +52,7 @@ async fn new(process: &Process, name: &str) -> StreamId {
 async fn local_clock_alone_expires_nothing() {
     for off_ms in [HOUR_MS, -HOUR_MS] {
         let cluster = Cluster::new();
-        let right = cluster.start(2, 100, options(), Crash::never());
+        let right = cluster.start(2, 100, settings(), Crash::never());
         let (wrong, clock) = start_off(&cluster, off_ms);
         let old = new(&right, "/old").await;
 
@@ -92,11 +92,11 @@ async fn local_clock_alone_expires_nothing() {
 async fn recovery_waits_for_cluster_time() {
     for off_ms in [HOUR_MS, -HOUR_MS] {
         let cluster = Cluster::new();
-        let right = cluster.start(2, 100, options(), Crash::never());
+        let right = cluster.start(2, 100, settings(), Crash::never());
         let kept = new(&right, "/kept").await;
         right.put(kept, "y").await;
         let (wrong, clock) = start_off(&cluster, off_ms);
-        let next = cluster.start(3, 100, options(), Crash::never());
+        let next = cluster.start(3, 100, settings(), Crash::never());
         right.crash.now();
         cluster.evict(&wrong, right.session);
         let early = wrong.streams.recover(right.session).await;
@@ -118,7 +118,7 @@ async fn an_append_under_an_age_limit_waits_for_cluster_time() {
     let (wrong, clock) = start_off(&cluster, -HOUR_MS);
     let stream = wrong.new_stream("/s", "").await;
     wrong.log.now(Command::SetRetention { stream, retention: Retention { age: Some(60), bytes: None } });
-    let early = wrong.streams.append(stream, text("x")).await;
+    let early = wrong.streams.append(stream, text("x"), &|| {}).await;
     assert!(matches!(early, Err(StreamError::Unavailable { .. })), "{early:?}");
     clock.known.store(true, Ordering::Relaxed);
     assert_eq!(wrong.put(stream, "x").await, Position(1));

@@ -51,7 +51,7 @@ async fn write(p: &Process, client: &Mutex<Client>, writer: u64, name: &'static 
         let word = format!("<{name}-{writer}-{round}>");
         client.lock().sent.push((name, word.clone()));
         let producer = (writer == 2).then(|| Producer { id: "p".into(), epoch: 0, seq: round });
-        if let Ok(appended) = p.streams.append(id, Append { producer, ..text(&word) }).await {
+        if let Ok(appended) = p.streams.append(id, Append { producer, ..text(&word) }, &|| {}).await {
             client.lock().acknowledged.insert(word, appended.tail);
         }
         super::pause(Duration::from_millis(1 + (round + writer) % 4)).await;
@@ -80,10 +80,10 @@ async fn check(p: &Process, cluster: &Cluster, client: &Client, when: &str) {
 }
 
 /// The number of requests that the workload makes without faults.
-async fn requests(options: &Options) -> i64 {
+async fn requests(settings: &Settings) -> i64 {
     let cluster = Cluster::new();
     let crash = Crash::at(1_000_000, false);
-    let p = cluster.start(1, 100, options.clone(), crash.clone());
+    let p = cluster.start(1, 100, settings.clone(), crash.clone());
     let client = Mutex::new(Client::default());
     work(&p, &client).await;
     let client = client.into_inner();
@@ -91,9 +91,9 @@ async fn requests(options: &Options) -> i64 {
     1_000_000 - crash.requests_left()
 }
 
-async fn die_at(request: i64, done: bool, options: &Options) -> (Arc<Cluster>, Process, Client) {
+async fn die_at(request: i64, done: bool, settings: &Settings) -> (Arc<Cluster>, Process, Client) {
     let cluster = Cluster::new();
-    let p = cluster.start(1, 100, options.clone(), Crash::at(request, done));
+    let p = cluster.start(1, 100, settings.clone(), Crash::at(request, done));
     let client = Mutex::new(Client::default());
     tokio::select! {
         () = work(&p, &client) => {}
@@ -103,20 +103,20 @@ async fn die_at(request: i64, done: bool, options: &Options) -> (Arc<Cluster>, P
     (cluster, p, client.into_inner())
 }
 
-fn often() -> Options {
-    Options { commit_age: Duration::from_millis(4), ..options() }
+fn often() -> Settings {
+    Settings { commit_age: Duration::from_millis(4), ..settings() }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_crash_between_any_two_requests_loses_nothing() {
-    for options in [options(), often()] {
-        let total = requests(&options).await;
+    for settings in [settings(), often()] {
+        let total = requests(&settings).await;
         assert!(total > 20, "{total}");
         for request in (0..=total).step_by(if super::is_long() { 1 } else { 5 }) {
             for done in [false, true] {
                 let when = format!("request {request}, done {done}");
-                let (cluster, first, mut client) = die_at(request, done, &options).await;
-                let second = cluster.start(1, 200, options.clone(), Crash::never());
+                let (cluster, first, mut client) = die_at(request, done, &settings).await;
+                let second = cluster.start(1, 200, settings.clone(), Crash::never());
                 second.streams.recover(first.session).await.expect("recovers");
                 check(&second, &cluster, &client, &when).await;
                 retry_last(&second, &cluster, &mut client).await;
@@ -135,7 +135,8 @@ async fn retry_last(p: &Process, cluster: &Cluster, client: &mut Client) {
             return;
         }
         let producer = Some(Producer { id: "p".into(), epoch: 0, seq: round });
-        let appended = p.streams.append(a, Append { producer, ..text(&word) }).await.expect("a repeat");
+        let appended =
+            p.streams.append(a, Append { producer, ..text(&word) }, &|| {}).await.expect("a repeat");
         if !client.acknowledged.contains_key(&word) && !appended.duplicate {
             client.acknowledged.insert(word, appended.tail);
         }
@@ -144,20 +145,20 @@ async fn retry_last(p: &Process, cluster: &Cluster, client: &mut Client) {
 
 #[tokio::test(start_paused = true)]
 async fn interrupted_recovery_is_resumed() {
-    let options = options();
-    let total = requests(&options).await;
+    let settings = settings();
+    let total = requests(&settings).await;
     let at = total / 2;
     for request in 0..40 {
         for done in [false, true] {
             let when = format!("request {request} of the recovery, done {done}");
-            let (cluster, first, client) = die_at(at, false, &options).await;
-            let second = cluster.start(1, 200, options.clone(), Crash::at(request, done));
+            let (cluster, first, client) = die_at(at, false, &settings).await;
+            let second = cluster.start(1, 200, settings.clone(), Crash::at(request, done));
             tokio::select! {
                 result = second.streams.recover(first.session) => drop(result.expect("recovers")),
                 () = second.crash.died() => {}
             }
             second.crash.now();
-            let third = cluster.start(2, 300, options.clone(), Crash::never());
+            let third = cluster.start(2, 300, settings.clone(), Crash::never());
             third.streams.recover(first.session).await.expect("recovers");
             let gone = Session { node: NodeId(1), epoch: Epoch(200) };
             cluster.evict(&third, gone);
@@ -169,9 +170,9 @@ async fn interrupted_recovery_is_resumed() {
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_recoveries_are_safe() {
-    let (cluster, first, client) = die_at(40, false, &options()).await;
-    let second = cluster.start(1, 200, options(), Crash::never());
-    let third = cluster.start(2, 200, options(), Crash::never());
+    let (cluster, first, client) = die_at(40, false, &settings()).await;
+    let second = cluster.start(1, 200, settings(), Crash::never());
+    let third = cluster.start(2, 200, settings(), Crash::never());
     let (a, b) = tokio::join!(second.streams.recover(first.session), third.streams.recover(first.session));
     a.expect("recovers");
     b.expect("recovers");

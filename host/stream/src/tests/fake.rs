@@ -52,12 +52,14 @@ impl Placement for Builtin {
     }
 }
 
-pub fn options() -> Options {
-    Options {
+pub fn settings() -> Settings {
+    Settings {
         idle_close: Duration::from_secs(3600),
+        finished_close: Duration::from_secs(3600),
+        opens_ahead: false,
         commit_age: Duration::from_secs(3600),
         wait: Duration::from_secs(10),
-        ..Options::default()
+        ..Settings::default()
     }
 }
 
@@ -116,8 +118,8 @@ impl Cluster {
     }
 
     /// Starts a process: registers its session and starts its streams.
-    pub fn start(self: &Arc<Self>, node: u64, epoch: u64, options: Options, crash: Arc<Crash>) -> Process {
-        self.start_with(node, epoch, options, crash, None)
+    pub fn start(self: &Arc<Self>, node: u64, epoch: u64, settings: Settings, crash: Arc<Crash>) -> Process {
+        self.start_with(node, epoch, settings, crash, None)
     }
 
     /// [`Cluster::start`] with a lease.
@@ -125,7 +127,7 @@ impl Cluster {
         self: &Arc<Self>,
         node: u64,
         epoch: u64,
-        options: Options,
+        settings: Settings,
         crash: Arc<Crash>,
         lease: Option<Arc<dyn Lease>>,
     ) -> Process {
@@ -161,16 +163,18 @@ impl Cluster {
         let objects = Arc::new(Mortal { inner: self.objects.clone(), crash: crash.clone() });
         let store = Store::from_object_store(objects, Kind::Memory, self.env_of(node));
         let store = store.with_memory(*self.memory.lock());
-        let streams = Streams::start(Start {
-            log: log.clone(),
-            cache: BlockCache::new(&store, 1 << 20, 1 << 16),
-            store,
-            session,
-            nonce,
-            env: self.env_of(node),
-            lease,
-            options,
-        });
+        let streams = Streams::spawn(
+            Parts {
+                log: log.clone(),
+                cache: BlockCache::new(&store, 1 << 20, 1 << 16),
+                stores: store.into(),
+                session,
+                nonce,
+                env: self.env_of(node),
+                lease,
+            },
+            settings,
+        );
         Process { session, streams, log, crash }
     }
 
@@ -466,6 +470,8 @@ pub fn create(name: &str, body: &'static str) -> Create {
         body: Bytes::from_static(body.as_bytes()),
         fork: None,
         retention: Retention::default(),
+        closing: CloseOptions::default(),
+        must_exist: false,
     }
 }
 
@@ -477,6 +483,8 @@ pub fn text(body: &str) -> Append {
         producer: None,
         seq: None,
         expected: None,
+        enforcement: quota::Enforcement::Enforced,
+        close_reason: None,
     }
 }
 
@@ -533,7 +541,7 @@ impl Process {
 
     /// Appends text and expects success.
     pub async fn put(&self, id: StreamId, body: &str) -> Position {
-        self.streams.append(id, text(body)).await.expect("an append").tail
+        self.streams.append(id, text(body), &|| {}).await.expect("an append").tail
     }
 
     /// Everything in the stream.

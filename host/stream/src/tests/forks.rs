@@ -25,7 +25,7 @@ async fn refused(p: &Process, create: Create) -> StreamError {
 
 fn one() -> (Arc<Cluster>, Process) {
     let cluster = Cluster::new();
-    let process = cluster.start(1, 100, options(), Crash::never());
+    let process = cluster.start(1, 100, settings(), Crash::never());
     (cluster, process)
 }
 
@@ -52,7 +52,7 @@ async fn fork_chain_inherits_bytes_and_offsets_on_every_node() {
         p.streams.close(id).await.expect("closes");
     }
 
-    let two = cluster.start(2, 100, options(), Crash::never());
+    let two = cluster.start(2, 100, settings(), Crash::never());
     for p in [&p, &two] {
         assert_eq!(p.all(first.id).await, "ABCD");
         assert_eq!(p.all(second.id).await, "ABCE");
@@ -79,8 +79,8 @@ async fn fork_chain_inherits_bytes_and_offsets_on_every_node() {
 async fn source_readers_never_skip_trimmed_data() {
     let cluster = Cluster::new();
     // Each record is a run of its own.
-    let options = Options { tail_bytes: 0, run_bytes: 1, ..options() };
-    let p = cluster.start(1, 100, options, Crash::never());
+    let settings = Settings { tail_bytes: 0, run_bytes: 1, ..settings() };
+    let p = cluster.start(1, 100, settings, Crash::never());
     let source = p.new_stream("/s", "").await;
     for letter in ["a", "b", "c"] {
         p.put(source, &letter.repeat(100_000)).await;
@@ -116,7 +116,7 @@ async fn invalid_forks_are_rejected_without_leftovers() {
     p.new_stream("/plain", "").await;
     let taken = refused(&p, forked("/plain", "/s", ReadFrom::Now)).await;
     assert!(matches!(taken, StreamError::ConfigMismatch { .. }), "{taken:?}");
-    p.streams.delete(source).await.expect("deletes");
+    p.streams.delete(source, None).await.expect("deletes");
     assert!(cluster.view().stream(source).is_none(), "no reference was left behind");
     assert_eq!(p.streams.counters().forks, 0);
 }
@@ -144,7 +144,7 @@ async fn fork_creation_is_idempotent() {
         let what = format!("{other:?}");
         assert!(matches!(refused(&p, other).await, StreamError::ConfigMismatch { .. }), "{what}");
     }
-    p.streams.delete(source).await.expect("deletes");
+    p.streams.delete(source, None).await.expect("deletes");
     let again = p.create(forked("/f", "/s", ReadFrom::Now)).await;
     assert!(matches!(again, Ok(Created::Existing(_))), "{again:?}");
 }
@@ -185,7 +185,7 @@ async fn creation_of_a_trimmed_fork_is_idempotent() {
             let fork = new(&p, past(&name, source, from, 2)).await;
             let kind = fork.content_type.clone();
             let more = Append { content_type: Some(kind.to_string()), ..text("4,") };
-            p.streams.append(fork.id, more).await.expect("taken");
+            p.streams.append(fork.id, more, &|| {}).await.expect("taken");
             p.streams.close(fork.id).await.expect("closes");
 
             let refuses = async |what: &str| {
@@ -205,7 +205,7 @@ async fn creation_of_a_trimmed_fork_is_idempotent() {
         }
 
         let id = p.log.view().stream_by_name(source).expect("the source").id;
-        p.streams.delete(id).await.expect("deletes");
+        p.streams.delete(id, None).await.expect("deletes");
         let again = p.create(past(&format!("{source}/0"), source, ReadFrom::Start, 2)).await;
         assert!(matches!(again, Ok(Created::Existing(_))), "{again:?}");
     }
@@ -232,7 +232,7 @@ async fn sub_offsets_count_json_messages_or_bytes() {
     };
     let source = new(&p, json("/j", "{\"a\":[1,2]},\n\"x,\\\",y\",")).await;
     let append = Append { content_type: Some("application/json".into()), ..text("3,\n4,") };
-    p.streams.append(source.id, append).await.expect("taken");
+    p.streams.append(source.id, append, &|| {}).await.expect("taken");
 
     let first = ReadFrom::Start;
     let second = ReadFrom::At(Position(22));
@@ -269,10 +269,10 @@ async fn fork_starts_open_without_producer_state() {
     let producer = Producer { id: "p".into(), epoch: 0, seq: 0 };
     let append =
         Append { producer: Some(producer.clone()), seq: Some("9".into()), eof: true, ..text("hello") };
-    p.streams.append(source, append.clone()).await.expect("taken");
+    p.streams.append(source, append.clone(), &|| {}).await.expect("taken");
     let fork = new(&p, past("/f", "/s", ReadFrom::Start, 3)).await;
     assert!(!fork.eof);
-    let appended = p.streams.append(fork.id, Append { seq: Some("1".into()), ..append }).await;
+    let appended = p.streams.append(fork.id, Append { seq: Some("1".into()), ..append }, &|| {}).await;
     assert_eq!(appended.map(|it| (it.duplicate, it.tail)), Ok((false, Position(8))));
     assert_eq!(p.all(fork.id).await, "helhello");
 }
@@ -290,12 +290,12 @@ async fn chains_deleted_in_any_order_leave_nothing() {
 
         for n in order {
             let before = p.all(ids[3]).await;
-            p.streams.delete(ids[n]).await.expect("deletes");
+            p.streams.delete(ids[n], None).await.expect("deletes");
             let kept = cluster.view().stream(ids[n]).is_some();
             let expected = if kept { StreamError::Deleted } else { StreamError::NotFound };
-            assert_eq!(p.streams.delete(ids[n]).await, Err(expected.clone()), "{order:?}: {n}");
+            assert_eq!(p.streams.delete(ids[n], None).await, Err(expected.clone()), "{order:?}: {n}");
             assert_eq!(p.streams.info(ids[n]).await.err(), Some(expected.clone()));
-            assert_eq!(p.streams.append(ids[n], text("z")).await.err(), Some(expected));
+            assert_eq!(p.streams.append(ids[n], text("z"), &|| {}).await.err(), Some(expected));
             if kept {
                 let name = format!("/{n}");
                 assert_eq!(refused(&p, create(&name, "")).await, StreamError::Deleted);
@@ -309,7 +309,7 @@ async fn chains_deleted_in_any_order_leave_nothing() {
 
         let rest = order.iter().skip_while(|n| **n != 3).skip(1);
         for n in rest {
-            p.streams.delete(ids[*n]).await.expect("deletes");
+            p.streams.delete(ids[*n], None).await.expect("deletes");
         }
         let view = cluster.view();
         assert!(ids.iter().all(|id| view.stream(*id).is_none()), "{order:?}");
@@ -325,10 +325,10 @@ async fn fork_creation_is_atomic_across_crashes() {
     for request in 1..14 {
         for done in [false, true] {
             let cluster = Cluster::new();
-            let two = cluster.start(2, 100, options(), Crash::never());
+            let two = cluster.start(2, 100, settings(), Crash::never());
             let source = two.new_stream("/s", "").await;
             let crash = Crash::at(1_000, done);
-            let one = cluster.start(1, 100, options(), crash.clone());
+            let one = cluster.start(1, 100, settings(), crash.clone());
             one.put(source, "acknowledged").await;
             crash.die_after(request);
             tokio::select! {
@@ -342,8 +342,8 @@ async fn fork_creation_is_atomic_across_crashes() {
             let (Created::New(fork) | Created::Existing(fork)) = again;
             assert_eq!(two.all(fork.id).await, "acknowledged", "at {request}, done: {done}");
             assert_eq!(cluster.view().stream(source).map(|it| it.forks), Some(1));
-            two.streams.delete(source).await.expect("deletes");
-            two.streams.delete(fork.id).await.expect("deletes");
+            two.streams.delete(source, None).await.expect("deletes");
+            two.streams.delete(fork.id, None).await.expect("deletes");
             assert_eq!(cluster.view().totals().total(), 0);
             assert!(cluster.view().stream(source).is_none());
         }
@@ -360,7 +360,7 @@ async fn forks_at_the_tail_during_appends() {
         let streams = p.streams.clone();
         writers.spawn(async move {
             for n in 0..20 {
-                streams.append(source, text(&format!("<{w}-{n}>"))).await.expect("taken");
+                streams.append(source, text(&format!("<{w}-{n}>")), &|| {}).await.expect("taken");
             }
         });
     }
@@ -474,7 +474,7 @@ async fn live_reader_is_notified_of_deletion() {
         });
         // Longer than other requests may take.
         super::pause(Duration::from_secs(25)).await;
-        p.streams.delete(id).await.expect("deleted");
+        p.streams.delete(id, None).await.expect("deleted");
         assert_eq!(reader.await.expect("no panic"), Err(expected), "{name}");
     }
 }

@@ -36,9 +36,9 @@ struct Simulation {
 fn start(cluster: &Arc<Cluster>, node: u64) -> Process {
     let commit_age = Duration::from_secs(1);
     let compact_every = Duration::from_secs(5);
-    let options =
-        Options { commit_age, compact_every, run_bytes: 256 << 10, tail_bytes: 8 << 10, ..options() };
-    cluster.start(node, 100, options, Crash::never())
+    let settings =
+        Settings { commit_age, compact_every, run_bytes: 256 << 10, tail_bytes: 8 << 10, ..settings() };
+    cluster.start(node, 100, settings, Crash::never())
 }
 
 impl Simulation {
@@ -116,7 +116,7 @@ impl Simulation {
         };
         model.appends.push((at, self.cluster.env().now_ms()));
         let append = Append { content_type: Some(model.content_type.into()), eof, ..text(&body) };
-        self.process.streams.append(model.id, append).await.unwrap();
+        self.process.streams.append(model.id, append, &|| {}).await.unwrap();
         model.data += &body;
         model.is_closed = eof;
         self.models[index] = model;
@@ -258,7 +258,7 @@ fn selections_match_a_full_read() {
 #[tokio::test(start_paused = true)]
 async fn tail_is_limited_in_bytes() {
     let cluster = Cluster::latest();
-    let p = cluster.start(1, 100, options(), Crash::never());
+    let p = cluster.start(1, 100, settings(), Crash::never());
     let id = p.new_stream("/s", "").await;
     let line = "x".repeat(MAX_BODY - 1) + "\n";
     for body in ["\n", &line, &line] {

@@ -4,17 +4,18 @@ use super::super::*;
 use super::fake::*;
 use bytes::Bytes;
 use futures_util::StreamExt;
+use headwater_metadata::decision::PlacementCause;
 use headwater_metadata::*;
 use headwater_store::{layout, object};
 use std::sync::atomic::Ordering;
 
 fn one() -> (Arc<Cluster>, Process) {
-    with(options())
+    with(settings())
 }
 
-fn with(options: Options) -> (Arc<Cluster>, Process) {
+fn with(settings: Settings) -> (Arc<Cluster>, Process) {
     let cluster = Cluster::new();
-    let process = cluster.start(1, 100, options, Crash::never());
+    let process = cluster.start(1, 100, settings, Crash::never());
     (cluster, process)
 }
 
@@ -56,7 +57,7 @@ async fn initial_body_is_readable_without_opening() {
 
 #[tokio::test(start_paused = true)]
 async fn commits_write_objects_and_trim_the_wal() {
-    let (cluster, p) = with(Options { commit_age: Duration::from_millis(100), ..options() });
+    let (cluster, p) = with(Settings { commit_age: Duration::from_millis(100), ..settings() });
     let a = p.new_stream("/a", "").await;
     let b = p.new_stream("/b", "").await;
     for i in 0..10 {
@@ -77,11 +78,11 @@ async fn commits_write_objects_and_trim_the_wal() {
 
 #[tokio::test(start_paused = true)]
 async fn idle_streams_are_released_and_reopened() {
-    let (cluster, p) = with(Options { idle_close: Duration::from_secs(1), ..options() });
+    let (cluster, p) = with(Settings { idle_close: Duration::from_secs(1), ..settings() });
     let id = p.new_stream("/a", "").await;
     let producer = |seq| Append { producer: Some(Producer { id: "p".into(), epoch: 0, seq }), ..text("x") };
-    assert!(!p.streams.append(id, producer(0)).await.expect("new").duplicate);
-    p.streams.append(id, Append { seq: Some("5".into()), ..text("y") }).await.expect("seq");
+    assert!(!p.streams.append(id, producer(0), &|| {}).await.expect("new").duplicate);
+    p.streams.append(id, Append { seq: Some("5".into()), ..text("y") }, &|| {}).await.expect("seq");
 
     // Polling with `info` keeps a stream open; polling with `look` does not.
     for _ in 0..50 {
@@ -99,13 +100,13 @@ async fn idle_streams_are_released_and_reopened() {
     assert_eq!(p.all(id).await, "xy", "read without opening");
     assert_eq!(p.streams.open_count(), 0);
 
-    assert!(p.streams.append(id, producer(0)).await.expect("again").duplicate, "producers survive");
+    assert!(p.streams.append(id, producer(0), &|| {}).await.expect("again").duplicate, "producers survive");
     let low = Append { seq: Some("4".into()), ..text("z") };
     assert_eq!(
-        p.streams.append(id, low).await,
+        p.streams.append(id, low, &|| {}).await,
         Err(StreamError::SeqConflict { last: "5".into(), tail: Position(2) })
     );
-    assert!(!p.streams.append(id, producer(1)).await.expect("next").duplicate);
+    assert!(!p.streams.append(id, producer(1), &|| {}).await.expect("next").duplicate);
     assert_eq!(p.all(id).await, "xyx");
     assert_eq!(cluster.view().stream(id).expect("it").epoch, StreamEpoch(2));
 }
@@ -113,7 +114,7 @@ async fn idle_streams_are_released_and_reopened() {
 /// `Open` completes after its caller gave up, and no further request arrives.
 #[tokio::test(start_paused = true)]
 async fn unused_owned_stream_is_released() {
-    let (cluster, p) = with(Options { idle_close: Duration::from_secs(1), ..options() });
+    let (cluster, p) = with(Settings { idle_close: Duration::from_secs(1), ..settings() });
     let id = p.new_stream("/a", "").await;
     p.log.now(Command::Open { stream: id, epoch: StreamEpoch(0) });
     assert_eq!(ownership(&cluster, id), Ownership::Opened(p.session));
@@ -123,7 +124,7 @@ async fn unused_owned_stream_is_released() {
 
 #[tokio::test(start_paused = true)]
 async fn a_live_reader_keeps_a_stream_open_and_is_woken() {
-    let (_, p) = with(Options { idle_close: Duration::from_secs(1), ..options() });
+    let (_, p) = with(Settings { idle_close: Duration::from_secs(1), ..settings() });
     let id = p.new_stream("/a", "").await;
     let p = Arc::new(p);
     let reader = tokio::spawn({
@@ -161,13 +162,17 @@ async fn final_bytes_precede_closure() {
     });
     super::pause(Duration::from_secs(1)).await;
     p.put(id, "first").await;
-    let last = p.streams.append(id, Append { eof: true, ..text("last") }).await.expect("closed");
+    let last = p.streams.append(id, Append { eof: true, ..text("last") }, &|| {}).await.expect("closed");
     assert!(last.eof);
     assert_eq!(reader.await.expect("no panic"), "firstlast");
     let closed = Err(StreamError::Closed { tail: Position(9) });
-    assert_eq!(p.streams.append(id, text("more")).await, closed);
+    assert_eq!(p.streams.append(id, text("more"), &|| {}).await, closed);
     p.streams.close(id).await.expect("released");
-    assert_eq!(p.streams.append(id, text("more")).await, closed, "also after it was closed and revived");
+    assert_eq!(
+        p.streams.append(id, text("more"), &|| {}).await,
+        closed,
+        "also after it was closed and revived"
+    );
     let read = p.streams.read(id, ReadFrom::Now, READ).await.expect("the end");
     assert!(read.is_empty() && read.eof && read.up_to_date);
 }
@@ -188,9 +193,9 @@ async fn out_of_range_positions_are_rejected() {
     }
     let no = StreamId(99);
     assert_eq!(p.streams.read(no, ReadFrom::Start, READ).await.err(), Some(StreamError::NotFound));
-    assert_eq!(p.streams.append(no, text("x")).await, Err(StreamError::NotFound));
+    assert_eq!(p.streams.append(no, text("x"), &|| {}).await, Err(StreamError::NotFound));
     assert_eq!(p.streams.info(no).await, Err(StreamError::NotFound));
-    assert_eq!(p.streams.delete(no).await, Err(StreamError::NotFound));
+    assert_eq!(p.streams.delete(no, None).await, Err(StreamError::NotFound));
 }
 
 #[tokio::test(start_paused = true)]
@@ -223,9 +228,9 @@ async fn deletion_frees_the_name() {
     });
     super::pause(Duration::from_millis(10)).await;
     for id in [open, closed] {
-        p.streams.delete(id).await.expect("deleted");
-        assert_eq!(p.streams.append(id, text("x")).await, Err(StreamError::NotFound));
-        assert_eq!(p.streams.delete(id).await, Err(StreamError::NotFound));
+        p.streams.delete(id, None).await.expect("deleted");
+        assert_eq!(p.streams.append(id, text("x"), &|| {}).await, Err(StreamError::NotFound));
+        assert_eq!(p.streams.delete(id, None).await, Err(StreamError::NotFound));
     }
     assert_eq!(waiting.await.expect("no panic"), Some(StreamError::NotFound));
     let again = p.new_stream("/open", "").await;
@@ -275,13 +280,13 @@ async fn recent_use_prevents_expiry() {
     assert_eq!(p.streams.counters().expirations_undone, 1);
     assert_eq!(p.put(info.id, "z").await, Position(3));
     super::pause(Duration::from_secs(11)).await;
-    assert_eq!(p.streams.append(info.id, text("late")).await, Err(StreamError::NotFound));
+    assert_eq!(p.streams.append(info.id, text("late"), &|| {}).await, Err(StreamError::NotFound));
 }
 
 /// Cases: HTP-13.
 #[tokio::test(start_paused = true)]
 async fn mass_expiry_does_not_starve_other_proposals() {
-    let (cluster, p) = with(Options { idle_close: Duration::from_secs(60), ..options() });
+    let (cluster, p) = with(Settings { idle_close: Duration::from_secs(60), ..settings() });
     for number in 0..1_000 {
         let ttl = Create { expiry: Expiry::Ttl(30), ..create(&format!("/{number}"), "") };
         let Ok(Created::New(info)) = p.streams.create(ttl).await else { panic!() };
@@ -328,10 +333,10 @@ async fn live_read_counts_as_use_across_a_move() {
 /// Another node relocates a checkpoint while the owner reads it.
 #[tokio::test(start_paused = true)]
 async fn relocated_checkpoint_is_followed() {
-    let (cluster, p) = with(options());
+    let (cluster, p) = with(settings());
     let id = p.new_stream("/a", "").await;
     let producer = || Append { producer: Some(Producer { id: "p".into(), epoch: 0, seq: 0 }), ..text("x") };
-    p.streams.append(id, producer()).await.expect("new");
+    p.streams.append(id, producer(), &|| {}).await.expect("new");
     p.streams.close(id).await.expect("closes");
     let view = cluster.view();
     let stream = view.stream(id).expect("it");
@@ -344,7 +349,7 @@ async fn relocated_checkpoint_is_followed() {
     cluster.lose(&layout::data(from.object)).await;
     let to = Piece::Checkpoint(copy.runs[0].checkpoint.expect("written"));
     let moved = vec![Moved { stream: id, from: Piece::Checkpoint(from), to }];
-    let (again, _) = tokio::join!(p.streams.append(id, producer()), async {
+    let (again, _) = tokio::join!(p.streams.append(id, producer(), &|| {}), async {
         super::pause(Duration::from_secs(1)).await;
         p.log.now(Command::Relocate { moved })
     });
@@ -354,8 +359,11 @@ async fn relocated_checkpoint_is_followed() {
 
 #[tokio::test(start_paused = true)]
 async fn small_runs_are_merged() {
-    let often =
-        Options { commit_age: Duration::from_millis(10), compact_every: Duration::from_secs(1), ..options() };
+    let often = Settings {
+        commit_age: Duration::from_millis(10),
+        compact_every: Duration::from_secs(1),
+        ..settings()
+    };
     let (cluster, p) = with(often);
     let id = p.new_stream("/a", "head").await;
     let mut expected = "head".to_owned();
@@ -379,8 +387,11 @@ async fn small_runs_are_merged() {
 /// The first run's object is temporarily unreadable.
 #[tokio::test(start_paused = true)]
 async fn runs_after_an_unreadable_run_are_merged() {
-    let often =
-        Options { commit_age: Duration::from_millis(10), compact_every: Duration::from_secs(1), ..options() };
+    let often = Settings {
+        commit_age: Duration::from_millis(10),
+        compact_every: Duration::from_secs(1),
+        ..settings()
+    };
     let (cluster, p) = with(often);
     let id = p.new_stream("/a", "head").await;
     let first = cluster.view().stream(id).expect("it").runs.get(0).expect("of its body").object;
@@ -398,8 +409,11 @@ async fn runs_after_an_unreadable_run_are_merged() {
 
 #[tokio::test(start_paused = true)]
 async fn streams_are_compacted_concurrently() {
-    let late =
-        Options { commit_age: Duration::from_millis(10), compact_every: Duration::from_secs(5), ..options() };
+    let late = Settings {
+        commit_age: Duration::from_millis(10),
+        compact_every: Duration::from_secs(5),
+        ..settings()
+    };
     let (_, p) = with(late);
     let ids = [p.new_stream("/a", "").await, p.new_stream("/b", "").await, p.new_stream("/c", "").await];
     for _ in 0..40 {
@@ -419,7 +433,7 @@ async fn streams_are_compacted_concurrently() {
 
 #[tokio::test(start_paused = true)]
 async fn the_number_of_open_streams_is_bounded() {
-    let (_, p) = with(Options { max_open: 8, ..options() });
+    let (_, p) = with(Settings { max_open: 8, ..settings() });
     let mut ids = Vec::new();
     for i in 0..40 {
         let id = p.new_stream(&format!("/{i}"), "").await;
@@ -435,7 +449,7 @@ async fn the_number_of_open_streams_is_bounded() {
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_opens_respect_the_limit() {
-    let (_, p) = with(Options { max_open: 8, ..options() });
+    let (_, p) = with(Settings { max_open: 8, ..settings() });
     let mut ids = Vec::new();
     for i in 0..40 {
         ids.push(p.new_stream(&format!("/{i}"), "").await);
@@ -443,7 +457,7 @@ async fn concurrent_opens_respect_the_limit() {
     let mut opening = tokio::task::JoinSet::new();
     for id in ids {
         let streams = p.streams.clone();
-        opening.spawn(async move { streams.append(id, text("x")).await.map(drop) });
+        opening.spawn(async move { streams.append(id, text("x"), &|| {}).await.map(drop) });
     }
     let mut most = 0;
     while !opening.is_empty() {
@@ -459,11 +473,11 @@ async fn concurrent_opens_respect_the_limit() {
 /// Each scan visits every open stream, and ends with a barrier if one is idle.
 #[tokio::test(start_paused = true)]
 async fn eviction_scans_run_one_at_a_time() {
-    let (_, p) = with(Options { max_open: 8, ..options() });
+    let (_, p) = with(Settings { max_open: 8, ..settings() });
     let mut ids = Vec::new();
     for i in 0..28 {
         let id = p.new_stream(&format!("/{i}"), "").await;
-        p.streams.place(id).await.expect("it has an owner");
+        p.streams.place(id, PlacementCause::Unknown).await.expect("it has an owner");
         ids.push(id);
     }
     for id in ids.drain(..8) {
@@ -488,7 +502,7 @@ async fn eviction_scans_run_one_at_a_time() {
 
 #[tokio::test(start_paused = true)]
 async fn slow_release_does_not_block_eviction() {
-    let (_, p) = with(Options { max_open: 2, ..options() });
+    let (_, p) = with(Settings { max_open: 2, ..settings() });
     let slow = p.new_stream("/slow", "").await;
     let idle = p.new_stream("/idle", "").await;
     let new = p.new_stream("/new", "").await;
@@ -512,7 +526,7 @@ async fn open_streams_work_without_a_quorum() {
     assert!(p.streams.counters().proofs > 0);
     let unavailable = |error: Option<StreamError>| matches!(error, Some(StreamError::Unavailable { .. }));
     assert!(unavailable(p.streams.info(closed).await.err()));
-    assert!(unavailable(p.streams.append(closed, text("y")).await.err()));
+    assert!(unavailable(p.streams.append(closed, text("y"), &|| {}).await.err()));
     assert!(unavailable(p.streams.create(create("/new", "")).await.err()));
     assert!(unavailable(p.streams.read(closed, ReadFrom::Start, READ).await.err()));
     p.log.quorum.store(true, Ordering::SeqCst);
@@ -525,17 +539,17 @@ async fn open_streams_work_without_a_quorum() {
 /// Cases: ATT-09d.
 #[tokio::test(start_paused = true)]
 async fn no_stream_is_released_without_a_quorum() {
-    let (_, p) = with(Options { idle_close: Duration::from_secs(1), max_open: 2, ..options() });
+    let (_, p) = with(Settings { idle_close: Duration::from_secs(1), max_open: 2, ..settings() });
     let a = p.new_stream("/a", "").await;
     let b = p.new_stream("/b", "").await;
     let c = p.new_stream("/c", "").await;
     p.put(a, "1").await;
     p.put(b, "1").await;
-    p.streams.place(c).await.expect("it has an owner");
+    p.streams.place(c, PlacementCause::Unknown).await.expect("it has an owner");
     p.log.quorum.store(false, Ordering::SeqCst);
     let unavailable = |error: Option<StreamError>| matches!(error, Some(StreamError::Unavailable { .. }));
-    assert!(unavailable(p.streams.append(c, text("1")).await.err()));
-    assert!(unavailable(p.streams.delete(a).await.err()));
+    assert!(unavailable(p.streams.append(c, text("1"), &|| {}).await.err()));
+    assert!(unavailable(p.streams.delete(a, None).await.err()));
     super::pause(Duration::from_secs(60)).await;
     for stream in [a, b] {
         p.put(stream, "2").await;
@@ -550,7 +564,7 @@ async fn no_stream_is_released_without_a_quorum() {
 
 #[tokio::test(start_paused = true)]
 async fn lost_responses_change_nothing() {
-    let (cluster, p) = with(Options { commit_age: Duration::from_millis(50), ..options() });
+    let (cluster, p) = with(Settings { commit_age: Duration::from_millis(50), ..settings() });
     let id = p.new_stream("/a", "").await;
     for round in 0..5 {
         p.log.lose_answers.store(0, Ordering::SeqCst);
@@ -564,12 +578,12 @@ async fn lost_responses_change_nothing() {
     assert_eq!(p.all(id).await, "xxxxx");
     p.streams.open(id).await.expect("opens");
     p.log.lose_answers.store(2, Ordering::SeqCst);
-    p.streams.delete(id).await.expect("deletes");
+    p.streams.delete(id, None).await.expect("deletes");
 }
 
 #[tokio::test(start_paused = true)]
 async fn appends_wait_for_memory_and_then_fail() {
-    let (_, p) = with(Options { uncommitted_bytes: 4096, wait: Duration::from_secs(1), ..options() });
+    let (_, p) = with(Settings { uncommitted_bytes: 4096, wait: Duration::from_secs(1), ..settings() });
     let id = p.new_stream("/a", "").await;
     p.log.quorum.store(true, Ordering::SeqCst);
     p.streams.open(id).await.expect("opens");
@@ -577,7 +591,7 @@ async fn appends_wait_for_memory_and_then_fail() {
     let body = Bytes::from(vec![b'x'; 1000]);
     let mut taken = 0;
     let error = loop {
-        match p.streams.append(id, Append { body: Ok(body.clone()), ..text("") }).await {
+        match p.streams.append(id, Append { body: Ok(body.clone()), ..text("") }, &|| {}).await {
             Ok(_) => taken += 1,
             Err(error) => break error,
         }
@@ -600,14 +614,14 @@ async fn graceful_shutdown_releases_all_streams() {
     for id in ids {
         assert_eq!(ownership(&cluster, id), Ownership::Closed(NodeId(1)));
     }
-    assert_eq!(p.streams.append(StreamId(1), text("x")).await, Err(StreamError::Fenced));
+    assert_eq!(p.streams.append(StreamId(1), text("x"), &|| {}).await, Err(StreamError::Fenced));
 }
 
 /// Cases: HTP-17.
 #[tokio::test(start_paused = true)]
 async fn started_read_aborts_when_the_store_hangs() {
-    let options = Options { tail_bytes: 0, commit_age: Duration::from_millis(100), ..options() };
-    let (cluster, p) = with(options);
+    let settings = Settings { tail_bytes: 0, commit_age: Duration::from_millis(100), ..settings() };
+    let (cluster, p) = with(settings);
     let id = p.new_stream("/a", "").await;
     // More than is read ahead.
     let text = "01234567".repeat(2 << 20);
@@ -634,7 +648,7 @@ async fn started_read_aborts_when_the_store_hangs() {
 /// Cases: HTP-17.
 #[tokio::test(start_paused = true)]
 async fn live_and_long_memory_reads_end_when_the_store_hangs() {
-    let (cluster, p) = with(Options { tail_bytes: 0, ..options() });
+    let (cluster, p) = with(Settings { tail_bytes: 0, ..settings() });
     let id = p.new_stream("/a", "").await;
     p.put(id, &"x".repeat(800_000)).await;
     let mut body = p.streams.read(id, ReadFrom::Start, READ).await.expect("a read").body;
@@ -652,8 +666,8 @@ async fn live_and_long_memory_reads_end_when_the_store_hangs() {
 /// Cases: HTP-02.
 #[tokio::test(start_paused = true)]
 async fn slow_reader_continues_from_objects() {
-    let options = Options { tail_bytes: 0, commit_age: Duration::from_millis(100), ..options() };
-    let (_, p) = with(options);
+    let settings = Settings { tail_bytes: 0, commit_age: Duration::from_millis(100), ..settings() };
+    let (_, p) = with(settings);
     let id = p.new_stream("/a", "").await;
     let text: String = (0..100_000).map(|n| format!("{n:08}")).collect();
     p.put(id, &text).await;
@@ -688,7 +702,7 @@ async fn reordered_producer_requests_wait_their_turn() {
         for seq in (0..5).rev() {
             let streams = p.streams.clone();
             let append = by(epoch, seq);
-            all.push(tokio::spawn(async move { streams.append(id, append).await }));
+            all.push(tokio::spawn(async move { streams.append(id, append, &|| {}).await }));
             super::pause(Duration::from_millis(10)).await;
         }
         for append in all {
@@ -698,9 +712,9 @@ async fn reordered_producer_requests_wait_their_turn() {
     assert_eq!(p.all(id).await, "0123401234");
     assert_eq!((p.streams.counters().early, p.streams.counters().refused), (8, 0));
     // A predecessor that never arrives is reported.
-    let gap = p.streams.append(id, by(1, 7)).await;
+    let gap = p.streams.append(id, by(1, 7), &|| {}).await;
     assert_eq!(gap, Err(StreamError::ProducerGap { expected: 5, received: 7 }));
-    assert_eq!(p.streams.append(id, by(2, 1)).await, Err(StreamError::ProducerStart));
+    assert_eq!(p.streams.append(id, by(2, 1), &|| {}).await, Err(StreamError::ProducerStart));
 }
 
 /// The commit of the first bytes is slow, and later appends are still uncommitted when it finishes.
@@ -708,7 +722,7 @@ async fn reordered_producer_requests_wait_their_turn() {
 /// Cases: HTP-02.
 #[tokio::test(start_paused = true)]
 async fn slow_reader_gets_uncommitted_bytes_after_committed_ones() {
-    let (cluster, p) = with(Options { tail_bytes: 0, ..options() });
+    let (cluster, p) = with(Settings { tail_bytes: 0, ..settings() });
     let id = p.new_stream("/a", "").await;
     let [first, second] = ["1", "2"].map(|digit| digit.repeat(600_000));
     p.put(id, &first).await;
@@ -732,12 +746,12 @@ async fn slow_reader_gets_uncommitted_bytes_after_committed_ones() {
 #[tokio::test(start_paused = true)]
 async fn busy_stream_does_not_starve_other_commits() {
     // Each record is a run of its own.
-    let (cluster, p) = with(Options { run_bytes: 1, ..options() });
+    let (cluster, p) = with(Settings { run_bytes: 1, ..settings() });
     let busy = p.new_stream("/busy", "").await;
     let other = p.new_stream("/other", "").await;
     let leaves = p.new_stream("/leaves", "").await;
     p.put(other, "old").await;
-    let appends = (0..2_000).map(|_| p.streams.append(busy, text("busy")));
+    let appends = (0..2_000).map(|_| p.streams.append(busy, text("busy"), &|| {}));
     for append in futures_util::future::join_all(appends).await {
         append.expect("taken");
     }
@@ -758,10 +772,10 @@ async fn busy_stream_does_not_starve_other_commits() {
 #[tokio::test(start_paused = true)]
 async fn streams_are_sorted_once_for_several_commits() {
     // Each record is a run of its own.
-    let (cluster, p) = with(Options { run_bytes: 1, ..options() });
+    let (cluster, p) = with(Settings { run_bytes: 1, ..settings() });
     for name in ["/first", "/second"] {
         let busy = p.new_stream(name, "").await;
-        let appends = (0..2_000).map(|_| p.streams.append(busy, text("busy")));
+        let appends = (0..2_000).map(|_| p.streams.append(busy, text("busy"), &|| {}));
         for append in futures_util::future::join_all(appends).await {
             append.expect("taken");
         }
@@ -786,7 +800,7 @@ async fn streams_are_sorted_once_for_several_commits() {
 
 #[tokio::test(start_paused = true)]
 async fn live_reader_fails_at_a_lost_object() {
-    let (cluster, p) = with(Options { tail_bytes: 0, commit_age: Duration::from_millis(50), ..options() });
+    let (cluster, p) = with(Settings { tail_bytes: 0, commit_age: Duration::from_millis(50), ..settings() });
     let id = p.new_stream("/a", "").await;
     p.put(id, "lost").await;
     super::pause(Duration::from_secs(2)).await;

@@ -30,8 +30,8 @@ fn take_spare_memory(p: &Process) -> Vec<Reservation> {
 
 pub async fn start() -> (Arc<Cluster>, Process, StreamId) {
     let cluster = Cluster::new();
-    let options = Options { tail_bytes: 0, compact_every: Duration::from_secs(30), ..options() };
-    let p = cluster.start(1, 100, options, Crash::never());
+    let settings = Settings { tail_bytes: 0, compact_every: Duration::from_secs(30), ..settings() };
+    let p = cluster.start(1, 100, settings, Crash::never());
     let id = p.new_stream("/a", "").await;
     (cluster, p, id)
 }

@@ -52,7 +52,7 @@ async fn a_fork_reports_the_loss_of_inherited_data_until_it_is_trimmed() {
     let (cluster, p, id) = start().await;
     let object = commit_letters(&cluster, &p, id, "ab").await[0];
     let fork = p.new_fork("/fork", "/a").await;
-    p.streams.delete(id).await.unwrap();
+    p.streams.delete(id, None).await.unwrap();
     cluster.lose(&layout::data(object)).await;
     assert_eq!(read_from(&p, fork, 0).await, damaged(0));
     assert_eq!(p.streams.lost_data(), [LostData { stream: fork, object, end: Some(Position(1)) }]);
@@ -125,7 +125,7 @@ async fn a_stream_with_a_gap_is_never_up_to_date() {
     }
     one.crash.now();
     cluster.lose(&layout::wal(one.session, WalSeq(1))).await;
-    let two = cluster.start(1, 200, options(), Crash::never());
+    let two = cluster.start(1, 200, settings(), Crash::never());
     assert_eq!(two.streams.recover(one.session).await.unwrap().damaged, 1);
     assert_eq!(read_from(&two, id, 0).await, Ok(("a".into(), false)));
     assert_eq!(read_from(&two, id, 1).await, damaged(1));

@@ -12,7 +12,9 @@ fn from_producer(number: u64) -> Append {
 
 /// Appends once for each producer, and commits.
 async fn commit(p: &Process, id: StreamId, producers: std::ops::Range<u64>) {
-    for appended in join_all(producers.map(|number| p.streams.append(id, from_producer(number)))).await {
+    for appended in
+        join_all(producers.map(|number| p.streams.append(id, from_producer(number), &|| {}))).await
+    {
         assert!(!appended.unwrap().duplicate);
     }
     p.streams.request_commit();
@@ -26,14 +28,17 @@ fn checkpoint_sizes(cluster: &Cluster, id: StreamId) -> Vec<u32> {
 
 async fn assert_known(p: &Process, id: StreamId, producers: u64) {
     for number in 0..producers {
-        assert!(p.streams.append(id, from_producer(number)).await.unwrap().duplicate, "producer {number}");
+        assert!(
+            p.streams.append(id, from_producer(number), &|| {}).await.unwrap().duplicate,
+            "producer {number}"
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_commit_stores_only_the_new_producers_and_all_stay_known() {
     let cluster = Cluster::latest();
-    let one = cluster.start(1, 100, options(), Crash::never());
+    let one = cluster.start(1, 100, settings(), Crash::never());
     let [id, bulk] = [one.new_stream("/a", "").await, one.new_stream("/bulk", "").await];
     one.put(bulk, &"x".repeat(1 << 20)).await;
     commit(&one, id, 0..900).await;
@@ -43,7 +48,7 @@ async fn a_commit_stores_only_the_new_producers_and_all_stay_known() {
     assert!(matches!(sizes[..], [(40_000..), 2_000..2_500, 0..100]), "{sizes:?}");
 
     // The oldest layer moves to another object, and the next owner builds on it.
-    one.streams.delete(bulk).await.unwrap();
+    one.streams.delete(bulk, None).await.unwrap();
     one.streams.relocate(&mut Default::default()).await;
     assert_eq!(one.streams.counters().relocated, 2);
     one.streams.close(id).await.unwrap();
@@ -51,9 +56,9 @@ async fn a_commit_stores_only_the_new_producers_and_all_stay_known() {
     assert_eq!(checkpoint_sizes(&cluster, id)[..2], sizes[..2]);
     assert_known(&one, id, 952).await;
 
-    one.streams.append(id, from_producer(952)).await.unwrap();
+    one.streams.append(id, from_producer(952), &|| {}).await.unwrap();
     one.crash.now();
-    let two = cluster.start(2, 100, options(), Crash::never());
+    let two = cluster.start(2, 100, settings(), Crash::never());
     cluster.evict(&two, one.session);
     two.streams.recover(one.session).await.unwrap();
     assert_known(&two, id, 953).await;
@@ -63,7 +68,7 @@ async fn a_commit_stores_only_the_new_producers_and_all_stay_known() {
 #[tokio::test(start_paused = true)]
 async fn an_earlier_version_stores_whole_checkpoints() {
     let cluster = Cluster::new();
-    let p = cluster.start(1, 100, options(), Crash::never());
+    let p = cluster.start(1, 100, settings(), Crash::never());
     let id = p.new_stream("/a", "").await;
     commit(&p, id, 0..100).await;
     commit(&p, id, 100..101).await;

@@ -5,7 +5,8 @@ use super::fake::{READ, bytes_of, create, text};
 use headwater_env::BoxFuture;
 use headwater_env::sim::World;
 use headwater_metadata::*;
-use headwater_raft::{Body as PeerBody, DataDir, Hooks, Metadata};
+use headwater_node_transport::{self as transport, Transport};
+use headwater_raft::{Callbacks, DataDir, Metadata};
 use headwater_store::{Kind, Store};
 use object_store::memory::InMemory;
 use parking_lot::Mutex;
@@ -23,15 +24,12 @@ impl Placement for Builtin {
     }
 }
 
-struct NoHooks;
+struct NoCallbacks;
 
-impl Hooks for NoHooks {
+impl Callbacks for NoCallbacks {
     fn policy_arrived(&self, _: Digest, _: &bytes::Bytes) {}
-    fn serve_forward(
-        &self,
-        _: http::Request<hyper::body::Incoming>,
-    ) -> BoxFuture<'static, http::Response<PeerBody>> {
-        Box::pin(std::future::pending())
+    fn addresses(&self) -> BoxFuture<'_, Vec<String>> {
+        Box::pin(async { Vec::new() })
     }
 }
 
@@ -47,8 +45,11 @@ async fn start(world: &World, objects: &Arc<InMemory>) -> Node {
     let mut dir = DataDir::open(&env, Path::new("/data"), NodeId(1)).expect("the data directory");
     dir.found().expect("its cluster");
     let lock = dir.lock();
-    let raft = headwater_raft::Options::new("0.0.0.0:4637".parse().expect("an address"));
-    let started = Metadata::start(dir, raft, epoch, env.clone(), Arc::new(Builtin), Arc::new(NoHooks)).await;
+    let raft = headwater_raft::Settings::new("0.0.0.0:4637".parse().expect("an address"));
+    let identity = dir.begin_process(epoch).expect("its identity");
+    let transport = Transport::new(env.clone(), identity, transport::Settings::default());
+    let started =
+        Metadata::open(dir, raft, transport, env.clone(), Arc::new(Builtin), Arc::new(NoCallbacks)).await;
     let metadata = started.expect("raft starts");
 
     let session = Session { node: NodeId(1), epoch: Epoch(epoch) };
@@ -70,9 +71,12 @@ async fn start(world: &World, objects: &Arc<InMemory>) -> Node {
 
     let store = Store::from_object_store(objects.clone(), Kind::Memory, env.clone());
     let cache = BlockCache::new(&store, 1 << 20, 1 << 16);
-    let options = Options { commit_age: Duration::from_millis(300), ..Options::default() };
+    let settings = Settings { commit_age: Duration::from_millis(300), ..Settings::default() };
     let log = Arc::new(metadata.clone());
-    let streams = Streams::start(Start { log, store, cache, session, nonce, env, lease: None, options });
+    let streams = Streams::spawn(
+        Parts { log, stores: store.into(), cache, session, nonce, env, lease: None },
+        settings,
+    );
 
     for retired in metadata.view().unrecovered().map(|retired| retired.session).collect::<Vec<_>>() {
         streams.recover(retired).await.expect("recovers");
@@ -92,15 +96,15 @@ async fn streams_work_on_a_real_raft_log() {
     let node = start(&world, &objects).await;
     let Ok(Created::New(info)) = node.streams.create(create("/a", "head")).await else { panic!() };
     for i in 0..20 {
-        node.streams.append(info.id, text(&format!("<{i}>"))).await.expect("taken");
+        node.streams.append(info.id, text(&format!("<{i}>")), &|| {}).await.expect("taken");
     }
     node.streams.close(info.id).await.expect("closes");
     let view = node.metadata.view();
     let ownership = view.stream(info.id).expect("it").ownership;
     assert_eq!(ownership, Ownership::Closed(node.session.node));
-    node.streams.append(info.id, text("!")).await.expect("revived");
+    node.streams.append(info.id, text("!"), &|| {}).await.expect("revived");
     assert!(all(&node.streams, info.id).await.ends_with("<19>!"));
-    node.streams.delete(info.id).await.expect("deletes");
+    node.streams.delete(info.id, None).await.expect("deletes");
     assert_eq!(node.streams.info(info.id).await, Err(StreamError::NotFound));
     assert!(node.streams.shutdown(Duration::from_secs(5)).await);
     node.metadata.shutdown().await;
@@ -129,7 +133,7 @@ async fn power_loss_keeps_acknowledged_appends() {
             writers.spawn(async move {
                 for n in 0.. {
                     let word = format!("<{round}-{i}-{n}>");
-                    if streams.append(id, text(&word)).await.is_err() {
+                    if streams.append(id, text(&word), &|| {}).await.is_err() {
                         break;
                     }
                     acknowledged.lock().push((id, word));

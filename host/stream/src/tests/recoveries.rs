@@ -17,12 +17,12 @@ fn gets(process: &Process) -> u64 {
 
 /// Crashes an owner whose streams each have a checkpoint and one later record.
 async fn crash_with_checkpoints(cluster: &Arc<Cluster>, count: usize) -> (Session, Vec<StreamId>) {
-    let owner = cluster.start(1, 100, options(), Crash::never());
+    let owner = cluster.start(1, 100, settings(), Crash::never());
     let mut ids = Vec::new();
     for n in 0..count {
         ids.push(owner.new_stream(&format!("/{n}"), "").await);
     }
-    let append = |seq| join_all(ids.iter().map(|id| owner.streams.append(*id, produced(seq, "x"))));
+    let append = |seq| join_all(ids.iter().map(|id| owner.streams.append(*id, produced(seq, "x"), &|| {})));
     assert!(append(0).await.iter().all(Result::is_ok));
     owner.streams.inner.signal.request();
     until(async || ids.iter().all(|id| cluster.view().stream(*id).unwrap().checkpoint.is_some())).await;
@@ -49,7 +49,7 @@ async fn round_trips(cluster: &Cluster, successor: &Process, retired: Session) -
 #[tokio::test(start_paused = true)]
 async fn a_wal_of_200_objects_is_recovered_in_eight_round_trips() {
     let cluster = Cluster::new();
-    let owner = cluster.start(1, 100, options(), Crash::never());
+    let owner = cluster.start(1, 100, settings(), Crash::never());
     let id = owner.new_stream("/a", "").await;
     owner.streams.open(id).await.unwrap();
     owner.log.quorum.store(false, SeqCst);
@@ -57,7 +57,7 @@ async fn a_wal_of_200_objects_is_recovered_in_eight_round_trips() {
         owner.put(id, "x").await;
     }
     owner.crash.now();
-    let successor = cluster.start(1, 200, options(), Crash::never());
+    let successor = cluster.start(1, 200, settings(), Crash::never());
     // Five to read the WAL, then the seal, the data object and the proposal.
     assert_eq!(round_trips(&cluster, &successor, owner.session).await, 8);
     assert!((200..270).contains(&gets(&successor)), "{}", gets(&successor));
@@ -68,11 +68,12 @@ async fn a_wal_of_200_objects_is_recovered_in_eight_round_trips() {
 async fn many_streams_share_checkpoint_reads() {
     let cluster = Cluster::new();
     let (retired, ids) = crash_with_checkpoints(&cluster, 1_100).await;
-    let successor = cluster.start(1, 200, options(), Crash::never());
+    let successor = cluster.start(1, 200, settings(), Crash::never());
     // Two to read the WAL, then the seal, the checkpoints, both data objects and two proposals.
     assert_eq!(round_trips(&cluster, &successor, retired).await, 7);
     successor.crash.slow.store(30, SeqCst);
-    let retries = join_all(ids.iter().map(|id| successor.streams.append(*id, produced(1, "x")))).await;
+    let retries =
+        join_all(ids.iter().map(|id| successor.streams.append(*id, produced(1, "x"), &|| {}))).await;
     assert!(retries.into_iter().all(|retry| retry.unwrap().duplicate));
     assert!(gets(&successor) < 50, "{} reads to recover and reopen", gets(&successor));
 }
@@ -85,7 +86,7 @@ async fn a_corrupt_checkpoint_does_not_damage_its_neighbours() {
     // A changed timestamp still decodes, so only the checksum can tell.
     let offset = checkpoint.offset + u64::from(checkpoint.len) - 2;
     cluster.damage_at(layout::data(checkpoint.object).as_ref(), Some(offset)).await;
-    cluster.start(1, 200, options(), Crash::never()).streams.recover(retired).await.unwrap();
+    cluster.start(1, 200, settings(), Crash::never()).streams.recover(retired).await.unwrap();
     let damaged: Vec<_> = ids.iter().map(|id| cluster.view().stream(*id).unwrap().damaged).collect();
     assert_eq!(damaged, [false, true, false]);
 }
@@ -93,20 +94,20 @@ async fn a_corrupt_checkpoint_does_not_damage_its_neighbours() {
 #[tokio::test(start_paused = true)]
 async fn a_wal_larger_than_the_budget_is_uploaded_while_it_is_read() {
     let cluster = Cluster::new();
-    let owner = cluster.start(1, 100, options(), Crash::never());
+    let owner = cluster.start(1, 100, settings(), Crash::never());
     let closed = owner.new_stream("/closed", "").await;
     let long = owner.new_stream("/long", "").await;
     owner.streams.open(long).await.unwrap();
-    owner.streams.append(closed, Append { eof: true, ..produced(0, "early") }).await.unwrap();
+    owner.streams.append(closed, Append { eof: true, ..produced(0, "early") }, &|| {}).await.unwrap();
     owner.log.quorum.store(false, SeqCst);
     let bodies: Vec<_> = (0..32).map(|n| format!("{n:4}").repeat(64 << 10)).collect();
     for (seq, body) in (0..).zip(&bodies) {
-        owner.streams.append(long, produced(seq, body)).await.unwrap();
+        owner.streams.append(long, produced(seq, body), &|| {}).await.unwrap();
     }
     owner.crash.now();
     let budget = MemoryBudget::new(128 << 20);
     *cluster.memory.lock() = budget;
-    let successor = cluster.start(1, 200, options(), Crash::never());
+    let successor = cluster.start(1, 200, settings(), Crash::never());
 
     successor.crash.no_data.store(true, SeqCst);
     let stalled =
@@ -117,10 +118,10 @@ async fn a_wal_larger_than_the_budget_is_uploaded_while_it_is_read() {
     successor.crash.no_data.store(false, SeqCst);
     assert_eq!(successor.streams.recover(owner.session).await.unwrap().bytes, (8 << 20) + 5);
     assert!(successor.all(long).await == bodies.concat());
-    assert!(successor.streams.append(long, produced(31, "x")).await.unwrap().duplicate);
+    assert!(successor.streams.append(long, produced(31, "x"), &|| {}).await.unwrap().duplicate);
     // All bytes of this stream were uploaded before its checkpoint.
     assert_eq!(successor.all(closed).await, "early");
     assert!(cluster.view().stream(closed).unwrap().eof);
-    let retry = successor.streams.append(closed, Append { eof: true, ..produced(0, "early") }).await;
+    let retry = successor.streams.append(closed, Append { eof: true, ..produced(0, "early") }, &|| {}).await;
     assert!(retry.unwrap().duplicate);
 }

@@ -35,8 +35,8 @@ fn first_run(cluster: &Cluster, id: StreamId) -> Run {
 #[tokio::test(start_paused = true)]
 async fn times_survive_commits_compaction_and_forks() {
     let cluster = Cluster::latest();
-    let options = Options { commit_age: Duration::from_secs(2), ..options() };
-    let p = cluster.start(1, 100, options, Crash::never());
+    let settings = Settings { commit_age: Duration::from_secs(2), ..settings() };
+    let p = cluster.start(1, 100, settings, Crash::never());
     let id = p.new_stream("/s", "").await;
     let mut times = write(&cluster, &p, id, 50).await;
     assert_found(&p, id, &times).await;
@@ -54,7 +54,7 @@ async fn times_survive_commits_compaction_and_forks() {
 #[tokio::test(start_paused = true)]
 async fn times_survive_recovery() {
     let cluster = Cluster::latest();
-    let [owner, successor] = [1, 2].map(|node| cluster.start(node, 100, options(), Crash::never()));
+    let [owner, successor] = [1, 2].map(|node| cluster.start(node, 100, settings(), Crash::never()));
     let id = owner.new_stream("/s", "").await;
     let times = write(&cluster, &owner, id, 20).await;
     owner.crash.now();
@@ -67,13 +67,13 @@ async fn times_survive_recovery() {
 #[tokio::test(start_paused = true)]
 async fn times_survive_relocation() {
     let cluster = Cluster::latest();
-    let p = cluster.start(1, 100, options(), Crash::never());
+    let p = cluster.start(1, 100, settings(), Crash::never());
     let id = p.new_stream("/s", "").await;
     let bulk = p.new_stream("/bulk", "").await;
     let times = write(&cluster, &p, id, 20).await;
     p.put(bulk, &"x".repeat(1 << 20)).await;
     p.streams.close(id).await.unwrap();
-    p.streams.delete(bulk).await.unwrap();
+    p.streams.delete(bulk, None).await.unwrap();
     p.streams.relocate(&mut Default::default()).await;
     assert_eq!(p.streams.counters().relocated, 1);
     assert_found(&p, id, &times).await;
@@ -82,7 +82,7 @@ async fn times_survive_relocation() {
 #[tokio::test(start_paused = true)]
 async fn a_run_without_readable_times_is_returned_whole() {
     for (cluster, is_damaged) in [(Cluster::new(), false), (Cluster::latest(), true)] {
-        let p = cluster.start(1, 100, options(), Crash::never());
+        let p = cluster.start(1, 100, settings(), Crash::never());
         let id = p.new_stream("/s", "").await;
         let times = write(&cluster, &p, id, 20).await;
         p.streams.close(id).await.unwrap();

@@ -9,7 +9,7 @@ use headwater_store::layout;
 const TEXT: &str = "abcdefghijklmnopqrstuvwxyz";
 
 fn start(cluster: &Arc<Cluster>) -> Process {
-    cluster.start(1, 100, Options { tail_bytes: 0, ..options() }, Crash::never())
+    cluster.start(1, 100, Settings { tail_bytes: 0, ..settings() }, Crash::never())
 }
 
 async fn fork(p: &Process, name: &str, source: &str, at: u64) -> StreamId {
@@ -50,12 +50,12 @@ async fn a_deleted_source_shrinks_with_its_forks() {
     let short = fork(&p, "/short", "/source", 6).await;
     let long = fork(&p, "/long", "/source", 25).await;
     assert_eq!(cut(&cluster, &p).await, 26);
-    p.streams.delete(source).await.unwrap();
+    p.streams.delete(source, None).await.unwrap();
     assert_eq!(cut(&cluster, &p).await, 25);
     trim(&p, long, 20);
     assert_eq!(cut(&cluster, &p).await, 11);
     assert_eq!([p.all(short).await, p.all(long).await], ["abcdef", "uvwxy"]);
-    p.streams.delete(long).await.unwrap();
+    p.streams.delete(long, None).await.unwrap();
     assert_eq!(cut(&cluster, &p).await, 6);
     assert_eq!(p.all(short).await, "abcdef");
 }
@@ -70,11 +70,11 @@ async fn forks_of_deleted_forks_keep_their_part_of_each_source() {
     let early = fork(&p, "/early", "/middle", 2).await;
     let late = fork(&p, "/late", "/middle", 9).await;
     for id in [root, middle] {
-        p.streams.delete(id).await.unwrap();
+        p.streams.delete(id, None).await.unwrap();
     }
     assert_eq!(cut(&cluster, &p).await, 9);
     assert_eq!(p.all(late).await, "abcdef012");
-    p.streams.delete(late).await.unwrap();
+    p.streams.delete(late, None).await.unwrap();
     assert_eq!(cut(&cluster, &p).await, 2);
     assert_eq!(p.all(early).await, "ab");
 }
@@ -102,7 +102,7 @@ async fn a_pass_is_bounded_and_skips_other_streams() {
         let name = format!("/source/{n}");
         let source = p.new_stream(&name, TEXT).await;
         fork(&p, &format!("/fork/{n}"), &name, 1).await;
-        p.streams.delete(source).await.unwrap();
+        p.streams.delete(source, None).await.unwrap();
     }
     let next = p.streams.cut_sources(StreamId(0), &mut Default::default()).await;
     assert_eq!(p.streams.counters().relocated, count / 2);
@@ -118,7 +118,7 @@ async fn a_damaged_run_stays_and_does_not_stop_the_others() {
     for name in ["/damaged", "/intact"] {
         let source = p.new_stream(name, TEXT).await;
         fork(&p, &format!("{name}/fork"), name, 6).await;
-        p.streams.delete(source).await.unwrap();
+        p.streams.delete(source, None).await.unwrap();
         runs.extend(cluster.view().stream(source).unwrap().runs.scan());
     }
     cluster.damage_at(layout::data(runs[0].object).as_ref(), Some(runs[0].offset)).await;
@@ -133,6 +133,6 @@ async fn nothing_is_copied_at_a_cluster_version_that_cannot_cut() {
     let p = start(&cluster);
     let source = p.new_stream("/source", TEXT).await;
     fork(&p, "/fork", "/source", 6).await;
-    p.streams.delete(source).await.unwrap();
+    p.streams.delete(source, None).await.unwrap();
     assert_eq!((cut(&cluster, &p).await, p.streams.counters().relocated), (26, 0));
 }

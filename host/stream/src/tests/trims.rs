@@ -7,7 +7,7 @@ use headwater_metadata::*;
 #[tokio::test(start_paused = true)]
 async fn fork_reads_data_trimmed_from_its_source() {
     let cluster = Cluster::new();
-    let p = cluster.start(1, 100, options(), Crash::never());
+    let p = cluster.start(1, 100, settings(), Crash::never());
     let source = p.new_stream("/s", "").await;
     let place = p.put(source, "one").await;
     let fork = p.new_fork("/f", "/s").await;
@@ -23,7 +23,7 @@ async fn fork_reads_data_trimmed_from_its_source() {
 #[tokio::test(start_paused = true)]
 async fn retention_applies_on_any_owner() {
     let cluster = Cluster::new();
-    let p = cluster.start(1, 100, options(), Crash::never());
+    let p = cluster.start(1, 100, settings(), Crash::never());
     let retention = Retention { age: Some(60), bytes: None };
     let Ok(Created::New(info)) = p.streams.create(Create { retention, ..create("/s", "old") }).await else {
         panic!("not created");

@@ -5,13 +5,11 @@
 
 use crate::api::{Append, Appended, StreamError};
 use crate::open::{Ended, OpenStream, Phase, Published, Submitted};
-use crate::quota::Enforcement;
 use crate::usage::InUse;
-use crate::write::error::WriteError;
 use crate::write::tail::may_be_early;
 use crate::{Inner, Now};
 use headwater_env::{add, boxed, count, fail_point};
-use headwater_metadata::{CloseReason, Expiry, Position, StreamId};
+use headwater_metadata::{Expiry, Position, StreamId};
 use headwater_node_protocol::limits::MAX_BODY;
 use headwater_store::{Permit, WalError};
 use std::sync::Arc;
@@ -28,16 +26,6 @@ pub(crate) const APPEND_LIMIT: u64 = 2 * MAX_BODY as u64;
 /// Approximate memory overhead of a record.
 const RECORD_OVERHEAD: usize = 256;
 
-/// An append with the options that the released [`Append`] has no fields for.
-pub struct AppendRequest {
-    /// The record and its conditions.
-    pub append: Append,
-    /// Whether quotas may refuse it.
-    pub enforcement: Enforcement,
-    /// Ignored unless the append closes the stream.
-    pub close_reason: Option<CloseReason>,
-}
-
 /// The memory that is reserved for one record.
 pub(crate) struct Reservation {
     /// Held until the record is durable.
@@ -47,14 +35,13 @@ pub(crate) struct Reservation {
 }
 
 impl Inner {
-    /// Implements [`Streams::append_with`](crate::Streams::append_with).
+    /// Implements [`Streams::append`](crate::Streams::append).
     pub(crate) async fn append(
         self: &Arc<Self>,
         id: StreamId,
-        request: AppendRequest,
+        append: Append,
         placed: &(dyn Fn() + Sync),
-    ) -> Result<Appended, WriteError> {
-        let append = &request.append;
+    ) -> Result<Appended, StreamError> {
         let deadline = self.deadline();
         let mut reorder_deadline = None;
 
@@ -67,7 +54,7 @@ impl Inner {
             };
             let stream = in_use.stream();
 
-            let size = reservation_size(append)?;
+            let size = reservation_size(&append)?;
             let reservation = match self.try_reserve(size) {
                 Some(reservation) => reservation,
                 None => {
@@ -90,7 +77,7 @@ impl Inner {
 
             let wall_ms = cluster_ms.unwrap_or_else(|| self.env.now_ms());
             let now = Now { wall_ms, monotonic: self.env.clock.monotonic() };
-            match stream.submit(&request, reservation, &self.wal, &self.ledger, now, cluster_ms) {
+            match stream.submit(&append, reservation, &self.wal, &self.ledger, now, cluster_ms) {
                 Ok(Submitted::Logged { ticket, start, end }) => {
                     placed();
                     fail_point!("stream.append.submitted");
@@ -127,13 +114,13 @@ impl Inner {
                 }
                 Err(rejection) => {
                     if may_be_early(&rejection)
-                        && self.wait_for_predecessors(stream, append, &mut reorder_deadline).await
+                        && self.wait_for_predecessors(stream, &append, &mut reorder_deadline).await
                     {
                         continue;
                     }
                     count(&self.counters.refused);
                     let confirmed = boxed(|| self.confirm_rejection(stream, rejection, deadline)).await?;
-                    return Err(confirmed.into());
+                    return Err(confirmed);
                 }
             }
         }

@@ -3,7 +3,6 @@
 pub(crate) mod append;
 pub mod checkpoint;
 pub(crate) mod commit;
-pub(crate) mod error;
 pub(crate) mod layers;
 pub(crate) mod schedule;
 pub mod tail;

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::api::InvalidBody;
+use crate::quota::Enforcement;
 
 fn tail() -> Tail {
     Tail {
@@ -22,6 +23,8 @@ fn append(body: &'static str) -> Append {
         producer: None,
         seq: None,
         expected: None,
+        enforcement: Enforcement::Enforced,
+        close_reason: None,
     }
 }
 

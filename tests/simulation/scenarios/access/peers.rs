@@ -5,7 +5,6 @@ use crate::harness::{BINARY, Cluster, sleep_ms, until};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use headwater_harness::eventually;
-use headwater_metadata::NodeId;
 use headwater_node_server::config::Routing;
 use http_body_util::{BodyExt, Full};
 use serde_json::json;
@@ -15,7 +14,7 @@ async fn send_bare(cluster: &Cluster, method: &str) -> Result<u16> {
     let body = Full::new(bytes::Bytes::from("x")).map_err(|never| match never {}).boxed_unsync();
     let request =
         http::Request::builder().method(method).uri("/s").header("content-type", BINARY).body(body)?;
-    Ok(cluster.parts(ENTRY).metadata.forward(NodeId(OWNER), request).await?.status().as_u16())
+    Ok(cluster.forward(ENTRY, OWNER, request).await?.status().as_u16())
 }
 
 #[test]

@@ -6,7 +6,6 @@ use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::Response;
 use headwater_harness::openapi::Description;
-use headwater_metadata::NodeId;
 use http_body_util::{BodyExt, Empty};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -188,7 +187,7 @@ impl Cluster {
         let request = http::Request::builder().method(method).uri(path).header("headwater-time-left", "5000");
         let request = request.header("authorization", format!("Bearer {token}"));
         let request = request.body(Empty::new().map_err(|never| match never {}).boxed_unsync())?;
-        Ok(self.parts(ENTRY).metadata.forward(NodeId(OWNER), request).await?.status().as_u16())
+        Ok(self.forward(ENTRY, OWNER, request).await?.status().as_u16())
     }
 }
 

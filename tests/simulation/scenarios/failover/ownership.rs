@@ -284,7 +284,7 @@ fn forwarded_request_is_never_passed_on() {
         let forward = |node: u64| {
             let body = Full::new(bytes::Bytes::from("y")).map_err(|never| match never {}).boxed_unsync();
             let request = http::Request::post("/a").header("content-type", "text/plain").body(body).unwrap();
-            cluster.parts(third).metadata.forward(NodeId(node), request)
+            cluster.forward(third, node, request)
         };
         let refused = forward(other).await.unwrap();
         assert_eq!(refused.status(), StatusCode::SERVICE_UNAVAILABLE);

@@ -45,7 +45,7 @@ impl Request {
     }
 
     pub fn record_as(&self, cluster: &Cluster, action: &Action) {
-        cluster.parts(1).policies.routed_request(self.operation, Ownership::Unplaced, action, Some(self));
+        cluster.parts(1).policies.routed(self.operation, Ownership::Unplaced, action, Some(self));
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::harness::{Cluster, run};
 use headwater_node_stream::Append;
+use headwater_node_stream::quota::Enforcement;
 use headwater_store::testing::Faults;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -33,9 +34,17 @@ async fn background_rate(count: u32, rounds: u32, record_bytes: usize) -> f64 {
             for round in 0..rounds {
                 tokio::time::sleep_until(start + PERIOD * round + PERIOD * n / count).await;
                 let (content_type, body) = (Some("text/plain".into()), Ok(record(n, round).into()));
-                let append =
-                    Append { content_type, body, eof: false, producer: None, seq: None, expected: None };
-                owner.append(id, append).await.unwrap();
+                let append = Append {
+                    content_type,
+                    body,
+                    eof: false,
+                    producer: None,
+                    seq: None,
+                    expected: None,
+                    enforcement: Enforcement::Enforced,
+                    close_reason: None,
+                };
+                owner.append(id, append, &|| {}).await.unwrap();
             }
         });
     }

@@ -5,7 +5,7 @@ use crate::metrics::stats::Method;
 use crate::recover::{delete_log, replay};
 use crate::testing::{Fault, Faults, Gate, Op};
 use crate::wal::seal::seal;
-use crate::{Kind, Record, Store, Wal, WalError, WalOptions, layout};
+use crate::{Kind, Record, Store, Wal, WalError, WalSettings, layout};
 use futures_util::StreamExt;
 use headwater_env::sim::World;
 use headwater_metadata::{Epoch, NodeId, Position, Session, StreamEpoch, StreamId, WalFormat, WalSeq};
@@ -68,7 +68,7 @@ impl Bucket {
     }
 
     fn wal(&self) -> Wal {
-        Wal::start(&self.store, N1, 7, WalOptions::default(), Arc::new(()))
+        Wal::spawn(&self.store, N1, 7, WalSettings::default(), Arc::new(()))
     }
 
     async fn wal_objects(&self) -> Vec<u64> {

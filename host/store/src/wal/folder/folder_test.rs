@@ -4,7 +4,7 @@ use super::read::SegmentReader;
 use super::{ALIGN, END, SEGMENT, SPARE, name};
 use crate::recover::{Replayed, delete_log, replay};
 use crate::wal::seal::{SealedLog, seal};
-use crate::wal::{Record, Ticket, Wal, WalError, WalOptions};
+use crate::wal::{Record, Ticket, Wal, WalError, WalSettings};
 use crate::{Store, layout};
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -47,7 +47,7 @@ async fn setup() -> Setup {
     let store = Store::open(&format!("file://{}", folder.path().display()), Env::real()).expect("opened");
     let form = store.prepare_log(N1, WalFormat::Files).await.expect("made");
     assert_eq!(form, WalFormat::Files, "the tests need a local file system");
-    let wal = Wal::start(&store, N1, 7, WalOptions::default(), Arc::new(()));
+    let wal = Wal::spawn(&store, N1, 7, WalSettings::default(), Arc::new(()));
     let at = |path| store.file_path(&path).expect("a directory");
     let open = at(layout::log_folder(N1));
     let sealed = at(layout::sealed_folder(N1));
@@ -190,7 +190,7 @@ async fn seal_uses_the_registered_format() {
     let objects = Session { epoch: Epoch(102), ..N1 };
     let form = setup.store.prepare_log(objects, WalFormat::Objects).await.expect("nothing to do");
     assert_eq!(form, WalFormat::Objects);
-    let wal = Wal::start(&setup.store, objects, 7, WalOptions::default(), Arc::new(()));
+    let wal = Wal::spawn(&setup.store, objects, 7, WalSettings::default(), Arc::new(()));
     assert_eq!(submit(&wal, record(0, 10)).await.await, Ok(WalSeq(0)));
     let log = seal(&setup.store, objects, 7, form, WalSeq(0), N2).await.expect("sealed");
     assert_eq!(replayed(&setup.store, &log).await, [sound(0, 10)]);
