@@ -10,7 +10,7 @@ use headwater_harness::sse::Events;
 use headwater_harness::tools::release_binary;
 use headwater_harness::wait::WAIT_TIMEOUT;
 use headwater_harness::{Cluster, Node, eventually, placed_stream, reads_everywhere, run, transfer};
-use headwater_metadata::version::{LATEST, V14, V16};
+use headwater_metadata::version::{LATEST, V16};
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::path::PathBuf;
@@ -47,9 +47,8 @@ impl Rollout {
         chats::write(&cluster).await?;
         let shape = Shape { streams: 6, pause: Duration::from_millis(50), ..Shape::default() };
         let load = Load::start(&cluster, shape).await?;
-        // Release 089f542 does not report its version.
         let status = cluster.node(1).admin().cluster().await?;
-        let version = status["cluster_version"].as_u64().map_or(Ok(V14), u32::try_from)?;
+        let version = u32::try_from(status["cluster_version"].as_u64().context("no cluster version")?)?;
         Ok(Rollout { cluster, load, previous, version, steps: Cell::new(0) })
     }
 
@@ -113,10 +112,7 @@ impl Rollout {
     async fn upgrade_and_roll_back(&self) -> Result<&Node> {
         let last = self.leader().await?;
         ensure!(last.command(&["cluster"]).await?.contains("voters    1,2,3"));
-        match self.version {
-            V14 => expect_failure(last, &["upgrade", "status"], "older build").await?,
-            version => assert_eq!(upgrade_status(last).await?["latest_version"], version),
-        }
+        assert_eq!(upgrade_status(last).await?["latest_version"], self.version);
         for node in self.cluster.nodes().iter().filter(|node| node.id() != last.id()) {
             self.stop(node).await?;
             compact_log(self.leader().await?).await?;

@@ -111,10 +111,6 @@ impl Response {
             _ => "",
         };
         match problem.detail.or(problem.title) {
-            // The wording of release 089f542.
-            Some(message) if message.starts_with("the admin API has no ") => {
-                bail!("{}: the node runs an older release; upgrade the cluster first", sanitize(&message))
-            }
             Some(message) => bail!("{}{remedy}", sanitize(&message)),
             None => bail!("the admin API returned {}{remedy}", self.status),
         }

@@ -100,14 +100,11 @@ pub fn caveats(view: &View, reports: &PerNode<ClassReport>) -> Vec<String> {
         let Ok(report) = report else { continue };
         merged += report.classes.iter().filter(|class| class.key.is_merged()).count();
 
-        let caveat = match report.recorded_for {
-            None => "an older release keeps only a sample of the last hour's admitted requests".to_owned(),
-            Some(time) if time < DAY => {
-                format!("requests are known only since the start {} ago", rough_duration(time.as_secs()))
-            }
-            Some(_) => continue,
-        };
-        nodes_by_caveat.entry(caveat).or_default().push(node.to_string());
+        if let Some(time) = report.recorded_for.filter(|time| *time < DAY) {
+            let caveat =
+                format!("requests are known only since the start {} ago", rough_duration(time.as_secs()));
+            nodes_by_caveat.entry(caveat).or_default().push(node.to_string());
+        }
     }
 
     let mut caveats = Vec::new();

@@ -104,17 +104,11 @@ impl PeerClient {
         self.broadcast(Rpc::PolicyFaults, || Some(self.local.policy_faults())).await
     }
 
-    /// See [`PeerService::request_classes`]. A node of an earlier release has a sample instead, without rejections.
+    /// See [`PeerService::request_classes`].
     pub async fn request_classes(&self, filter: &ClassFilter) -> PerNode<ClassReport> {
         self.call_each(|node| async move {
             let local = async { Some(self.local.request_classes(filter)) };
-            let report = self.call_with(node, Rpc::RequestClasses, rpc::encode(filter), local).await;
-            match (report, filter) {
-                (Err(RpcError::Unsupported | RpcError::NotFound), ClassFilter::All) => {
-                    self.call(node, Rpc::SampledRequests, async { None }).await.map(ClassReport::from_sample)
-                }
-                (report, _) => report,
-            }
+            self.call_with(node, Rpc::RequestClasses, rpc::encode(filter), local).await
         })
         .await
     }

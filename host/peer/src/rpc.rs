@@ -31,7 +31,6 @@ const FLOWS: &str = "/flows";
 const TRAFFIC_HISTORY: &str = "/traffic-history";
 const VERSION: &str = "/version";
 const RECOVERIES: &str = "/recoveries";
-const SAMPLED_REQUESTS: &str = "/sampled-requests";
 const ERASE_SESSION: &str = "/erase-session";
 const WHOLE_PAGE: &str = "/whole-page";
 const WAKE_ERRORS: &str = "/wake-errors";
@@ -86,25 +85,23 @@ pub(crate) enum Rpc {
     Version,
     /// Lists the running recoveries.
     Recoveries,
-    /// Gets a sample of recent requests. Only for calls to and from earlier releases.
-    SampledRequests,
     /// Deletes the session's copies of deleted data. From cluster version 17.
     EraseSession,
     /// Like `Page`, with more of each message. From cluster version 18.
     WholePage,
     /// Lists the last error of each subscription. From cluster version 18.
     WakeErrors,
-    /// Asks for idle streams to be released. Earlier releases reject it.
+    /// Asks for idle streams to be released.
     ReleaseIdle,
     /// Counts the faults of each policy.
     PolicyFaults,
     /// Gets the reason of a close that may not be committed yet. From cluster version 20.
     Ending(StreamId),
-    /// Announces that the caller is refusing writers. Earlier releases reject it.
+    /// Announces that the caller is refusing writers.
     Outage,
-    /// Gets the classes of routed requests. Earlier releases reject it, and have `SampledRequests`.
+    /// Gets the classes of routed requests.
     RequestClasses,
-    /// Gets the classes of the requests on which the shadow policy differs. Earlier releases reject it.
+    /// Gets the classes of the requests on which the shadow policy differs.
     ShadowClasses,
     /// Asks whether clients need credentials. Earlier releases reject it.
     RequiresTokens,
@@ -144,7 +141,6 @@ impl Rpc {
             TRAFFIC_HISTORY => Some(Rpc::TrafficHistory),
             VERSION => Some(Rpc::Version),
             RECOVERIES => Some(Rpc::Recoveries),
-            SAMPLED_REQUESTS => Some(Rpc::SampledRequests),
             ERASE_SESSION => Some(Rpc::EraseSession),
             WHOLE_PAGE => Some(Rpc::WholePage),
             WAKE_ERRORS => Some(Rpc::WakeErrors),
@@ -180,7 +176,6 @@ impl Rpc {
             Rpc::TrafficHistory => TRAFFIC_HISTORY.to_owned(),
             Rpc::Version => VERSION.to_owned(),
             Rpc::Recoveries => RECOVERIES.to_owned(),
-            Rpc::SampledRequests => SAMPLED_REQUESTS.to_owned(),
             Rpc::EraseSession => ERASE_SESSION.to_owned(),
             Rpc::WholePage => WHOLE_PAGE.to_owned(),
             Rpc::WakeErrors => WAKE_ERRORS.to_owned(),
@@ -262,7 +257,6 @@ mod tests {
             (Rpc::TrafficHistory, "/traffic-history"),
             (Rpc::Version, "/version"),
             (Rpc::Recoveries, "/recoveries"),
-            (Rpc::SampledRequests, "/sampled-requests"),
             (Rpc::EraseSession, "/erase-session"),
             (Rpc::WholePage, "/whole-page"),
             (Rpc::WakeErrors, "/wake-errors"),

@@ -104,13 +104,7 @@ async fn serve(
         Rpc::TrafficHistory => response(service.traffic_history()),
         Rpc::Version => response(Some(crate::versions::OWN)),
         Rpc::Findings => response(service.findings()),
-        Rpc::ShadowClasses => {
-            // Acts as release 0dd7ace6.
-            headwater_env::fail_point!("peer.no_shadow_classes", {
-                return unsupported();
-            });
-            response(service.shadow_classes())
-        }
+        Rpc::ShadowClasses => response(service.shadow_classes()),
         Rpc::Seen(index) => {
             watermarks.hear(index);
             response(Some(()))
@@ -123,14 +117,7 @@ async fn serve(
         Rpc::Balance => response(Some(service.balance())),
         Rpc::PolicyFailures => response(Some(service.policy_failures())),
         Rpc::PolicyFaults => response(Some(service.policy_faults())),
-        Rpc::SampledRequests => response(Some(service.request_classes(&ClassFilter::All).to_sample())),
-        Rpc::RequestClasses => {
-            // Acts as release c0fca0aa.
-            headwater_env::fail_point!("peer.no_request_classes", {
-                return unsupported();
-            });
-            response(decode(request).await.map(|filter| service.request_classes(&filter)))
-        }
+        Rpc::RequestClasses => response(decode(request).await.map(|filter| service.request_classes(&filter))),
         Rpc::CatchUp => response(service.catch_up().await),
         Rpc::EraseSession => response(service.erase_session().await),
         Rpc::ReleaseIdle => response(service.release_idle()),
@@ -150,17 +137,10 @@ async fn serve(
             None => unsupported(),
         },
         Rpc::WakeErrors => response(service.wake_errors()),
-        Rpc::CompareStore => {
-            // Acts as release 3b67e78.
-            headwater_env::fail_point!("peer.no_compare_store", {
-                return unsupported();
-            });
-            match decode(request).await {
-                Some(marker) => response(Some(service.compare_store(marker).await)),
-                // Unlike `unsupported`, this cannot be mistaken for an earlier release.
-                None => status(StatusCode::BAD_REQUEST),
-            }
-        }
+        Rpc::CompareStore => match decode(request).await {
+            Some(marker) => response(Some(service.compare_store(marker).await)),
+            None => status(StatusCode::BAD_REQUEST),
+        },
     }
 }
 

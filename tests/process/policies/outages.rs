@@ -2,11 +2,8 @@
 
 use anyhow::{Result, ensure};
 use headwater_harness::{Cluster, placed_stream, run};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
 
 pub(super) const REQUIRE: &str = "[[place]]\nprefix = '/de/'\nrequire.land = 'de'\n";
 const PREFER: &str = "[[place]]\nprefix = '/de/'\nprefer.land = 'de'\n";
@@ -107,57 +104,6 @@ fn placement_cases_are_repeated_under_each_loss() {
         expect(dir, "policy test builtin:rules zones.toml --survive node", 0, &["9 of 9 cases"]).await?;
         expect(dir, "policy test builtin:rules racks.toml --survive zone", 1, &["has the label `zone`"])
             .await?;
-        Ok(())
-    });
-}
-
-/// Passes every rehearsal without trying an outage, and records the first line of each request.
-async fn serve_without_outages(listener: TcpListener, requests: Arc<Mutex<Vec<String>>>) -> Result<()> {
-    // Both a rehearsal and a list of policies.
-    let body = json!({
-        "digest": "d", "passed": true, "summary": "", "active": "d", "streams": 1, "requests": 0, "regressions": [],
-        "causes": [], "warnings": [], "gaps": [], "policies": [], "audit": [],
-    })
-    .to_string();
-    let response =
-        format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-    loop {
-        let (mut connection, _) = listener.accept().await?;
-        let mut head = Vec::new();
-        while !head.ends_with(b"\r\n\r\n") {
-            head.push(connection.read_u8().await?);
-        }
-        requests
-            .lock()
-            .expect("not poisoned")
-            .extend(String::from_utf8(head)?.lines().next().map(str::to_owned));
-        connection.write_all(response.as_bytes()).await?;
-        // Closing with an unread body would reset the connection.
-        let _ = connection.read_to_end(&mut Vec::new()).await;
-    }
-}
-
-#[test]
-fn a_node_that_ignores_outages_changes_nothing() {
-    run(async {
-        let dir = tempfile::tempdir()?;
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let admin = format!("http://{}", listener.local_addr()?);
-        let requests = Arc::new(Mutex::new(Vec::new()));
-        let server = tokio::spawn(serve_without_outages(listener, requests.clone()));
-        for line in [
-            "policy activate p --survive node",
-            "policy activate native --survive zone --force",
-            "drain 1 --dry-run",
-        ] {
-            expect(dir.path(), &format!("{line} --admin {admin}"), 1, &["older release"]).await?;
-        }
-        server.abort();
-        let requests = requests.lock().unwrap();
-        ensure!(
-            requests.iter().all(|line| line.starts_with("GET ") || line.contains("/rehearse?")),
-            "{requests:?}"
-        );
         Ok(())
     });
 }

@@ -87,13 +87,4 @@ mod tests {
         );
         assert_eq!([summary(&problems), summary(&problems[..1])], ["1 error, 1 warning", "1 error"]);
     }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_older_release_is_named() {
-        let server = MockServer::start().await;
-        let client = server.admin_client();
-        let body = r#"{"detail":"the admin API has no /admin/problems"}"#;
-        let error = tokio::join!(problems(&client), server.respond("404 Not Found", body)).0.unwrap_err();
-        assert!(error.to_string().contains("the node runs an older release"), "{error}");
-    }
 }

@@ -136,7 +136,7 @@ pub async fn nodes(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
         print_json(&body);
         return Ok(());
     }
-    // Older releases have no diagnosis.
+    // The list is useful even without the diagnosis.
     let problems = doctor::problems(client).await.unwrap_or_default();
     let (departed, nodes): (Vec<Node>, Vec<Node>) =
         decode::<Vec<Node>>(&body)?.into_iter().partition(|node| node.departed);

@@ -1,16 +1,14 @@
 //! `headwater upgrade status` and `headwater upgrade finalize`.
 
-use crate::client::{AdminClient, AdminFlags, decode};
+use crate::client::{AdminFlags, decode};
 use crate::output::format::{cell, sanitize};
 use crate::output::{out, print_json, table};
-use anyhow::ensure;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use headwater_env::Env;
 use headwater_node_api::Exit;
 use headwater_node_api::upgrade::{FinalizeResponse, NodeVersions, UpgradeStatus};
-use http::{Method, StatusCode};
-use serde_json::Value;
+use http::Method;
 use std::time::Duration;
 
 /// Longer than the server waits for the switch and the archive, so that its error is the one reported.
@@ -38,9 +36,10 @@ enum UpgradeCommand {
 pub async fn run(UpgradeArgs { command, admin }: UpgradeArgs, env: Env) -> anyhow::Result<Exit> {
     let client = admin.client(env)?;
     let body = match command {
-        UpgradeCommand::Status => call(&client, Method::GET, "/admin/upgrade").await?,
+        UpgradeCommand::Status => client.get("/admin/upgrade").await?,
         UpgradeCommand::Finalize => {
-            call(&client.timeout(FINALIZE_TIMEOUT), Method::POST, "/admin/upgrade/finalize").await?
+            let client = client.timeout(FINALIZE_TIMEOUT);
+            client.request(Method::POST, "/admin/upgrade/finalize", Bytes::new()).await?.into_result()?
         }
     };
     match command {
@@ -52,16 +51,6 @@ pub async fn run(UpgradeArgs { command, admin }: UpgradeArgs, env: Env) -> anyho
         }
     }
     Ok(Exit::Done)
-}
-
-async fn call(client: &AdminClient, method: Method, path: &str) -> anyhow::Result<Value> {
-    let response = client.request(method, path, Bytes::new()).await?;
-    ensure!(
-        response.status != StatusCode::NOT_FOUND,
-        "this node runs an older build without the upgrade API; restart it with the new binary, or pass an \
-         upgraded node with --admin URL"
-    );
-    response.into_result()
 }
 
 fn render_status(status: &UpgradeStatus) -> String {
@@ -92,7 +81,6 @@ fn node_row(node: &NodeVersions, latest: u32) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mock::MockServer;
     use serde_json::json;
 
     #[test]
@@ -117,14 +105,5 @@ mod tests {
             let text = render_status(&decode(&status).unwrap());
             assert!(text.contains(row) && text.contains(advice), "{text}");
         }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_missing_route_is_reported_as_an_older_build() {
-        let server = MockServer::start().await;
-        let client = server.admin_client();
-        let (result, _) =
-            tokio::join!(call(&client, Method::GET, "/admin/upgrade"), server.respond("404 Not Found", ""));
-        assert!(result.unwrap_err().to_string().contains("older build"));
     }
 }

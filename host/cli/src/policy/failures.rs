@@ -17,7 +17,7 @@ pub async fn list(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints any failures below the audit log. An error is only a warning, because older nodes lack the endpoint.
+/// Prints any failures below the audit log. An error is only a warning, because the log is useful without them.
 pub async fn append(client: &AdminClient) {
     match fetch(client).await {
         Ok(failures) if failures.is_empty() => {}

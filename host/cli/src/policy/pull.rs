@@ -64,8 +64,7 @@ pub async fn run(client: &AdminClient, env: &Env, policy: Option<String>, as_jso
         name: &name,
         component_file: &component_file,
         config_file: config_file.as_deref(),
-        // An earlier release reports it only in the list.
-        on_failure: on_failure.or(is_active.then_some(list.settings.on_failure)),
+        on_failure,
         needs_trust: matches!(all_is_metered(&component), Err(CheckError::Parts(_) | CheckError::Listed(_))),
     };
     note!("deploy it with `{}`", sanitize(&deploy_command(&saved, &list)));

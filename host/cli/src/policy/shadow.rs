@@ -54,7 +54,7 @@ fn print_starts(starts: &[ShadowStart]) {
     for start in starts {
         let text = match start.age_seconds {
             Some(_) => format!("counting began {}", last_seen(start.age_seconds)),
-            None => "only totals and examples are known, as in an older release".to_owned(),
+            None => "only totals and examples are known".to_owned(),
         };
         nodes_by_start.entry(text).or_default().push(start.node);
     }

@@ -6,16 +6,15 @@ pub mod survival;
 use crate::client::{AdminClient, decode};
 use crate::output::format::sanitize;
 use crate::paths;
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use headwater_env::Env;
 use headwater_node_api::policies::PolicyList;
 use headwater_node_api::rehearsal::{FIRST_STEP, RegressionKind, Rehearsal, RehearsalRequest};
-use http::{Method, StatusCode};
+use http::StatusCode;
 use serde_json::{Value, json};
 use std::time::Duration;
 
 pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-const NO_OUTAGES: &str = "cannot rehearse outages: the node runs an older release; upgrade the cluster first";
 
 pub enum Attempt {
     Done(Value, Box<Rehearsal>),
@@ -31,18 +30,7 @@ pub async fn run(
     request: &RehearsalRequest,
     all_steps: bool,
 ) -> Result<Attempt> {
-    let path = format!("{}/rehearse", paths::admin_policy(policy));
-    let needs_outages = request.survive.is_some() || request.drain.is_some() || request.change.is_some();
-
-    // The path exists if it rejects the method. After a POST, 404 could also mean an unknown policy.
-    if client.request(Method::GET, &path, Default::default()).await?.status == StatusCode::NOT_FOUND {
-        // Explains a wrong URL.
-        client.get("/admin/policies").await?;
-        ensure!(!needs_outages, NO_OUTAGES);
-        return Ok(Attempt::Failed(anyhow::anyhow!("cannot rehearse: the node runs an older release")));
-    }
-
-    let mut path = format!("{path}?step={FIRST_STEP}");
+    let mut path = format!("{}/rehearse?step={FIRST_STEP}", paths::admin_policy(policy));
     let mut previous = None;
     loop {
         let (status, result) = with_progress(env, client.try_submit(&path, request)).await?;
@@ -50,20 +38,13 @@ pub async fn run(
             Err(error) if status == StatusCode::CONFLICT || status.is_server_error() => {
                 return Ok(Attempt::Failed(error.context("cannot rehearse")));
             }
-            Err(error) if status == StatusCode::BAD_REQUEST && needs_outages => {
-                return Err(error
-                    .context("cannot rehearse outages (a node of an older release must be upgraded first)"));
-            }
             result => result?,
         };
 
         let mut rehearsal: Rehearsal = decode(&response)?;
-        // A node that ignored the request for them must not pass it.
-        ensure!(!needs_outages || !rehearsal.outages.is_empty(), NO_OUTAGES);
         if let Some(previous) = previous {
             rehearsal.include(previous);
         }
-        rehearsal.passed &= !rehearsal.gaps.iter().any(|gap| gap.starts_with("time ran out"));
 
         let Some(step) = rehearsal.next_step.as_ref().filter(|_| all_steps) else {
             response["passed"] = rehearsal.passed.into();

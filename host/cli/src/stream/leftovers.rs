@@ -104,7 +104,7 @@ struct Lister<'a> {
 }
 
 impl Lister<'_> {
-    /// Returns `None` if the resource is forbidden or missing. An older node lacks some lists.
+    /// Returns `None` if the resource is forbidden or missing.
     async fn get<T: DeserializeOwned>(&mut self, kind: &'static str, path: &str) -> Result<Option<T>> {
         let response = self.client.request(Method::GET, path, Bytes::new()).await?;
         match response.status {

@@ -2,12 +2,10 @@
 
 use crate::client::{AdminFlags, decode};
 use crate::output::{out, print_json};
-use anyhow::ensure;
 use clap::Args;
 use headwater_env::Env;
 use headwater_node_api::Exit;
 use headwater_node_api::erasure::{Erasure, ErasureRequest};
-use http::StatusCode;
 use std::time::{Duration, UNIX_EPOCH};
 
 const PATH: &str = "/admin/erasure";
@@ -27,13 +25,7 @@ pub async fn run(ErasureArgs { deadline, admin }: ErasureArgs, env: Env) -> anyh
         Some(deadline) => {
             let mut request = ErasureRequest::default();
             request.deadline = deadline;
-            let (status, body) = client.try_submit(PATH, &request).await?;
-            ensure!(
-                status != StatusCode::NOT_FOUND,
-                "cannot set the deadline: this node runs an older build; upgrade all nodes and run \
-                 `headwater upgrade finalize`"
-            );
-            body?
+            client.submit(PATH, &request).await?
         }
         None => client.get(PATH).await?,
     };

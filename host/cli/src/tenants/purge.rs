@@ -8,7 +8,6 @@ use clap::Args;
 use headwater_env::Env;
 use headwater_node_api::Exit;
 use headwater_node_api::purge::{Purge, PurgeRequest, PurgeStep};
-use http::StatusCode;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,12 +31,8 @@ pub struct PurgeArgs {
 
 pub async fn run(PurgeArgs { wait, admin }: PurgeArgs, env: Env) -> anyhow::Result<Exit> {
     let client = admin.client(env.clone())?;
-    let (status, body) = client.try_submit(PATH, &PurgeRequest::default()).await?;
-    ensure!(
-        status != StatusCode::NOT_FOUND,
-        "cannot purge: this node runs an older build; upgrade all nodes and run `headwater upgrade finalize`"
-    );
-    let body = if wait { wait_until_done(&client, &env, body?).await? } else { body? };
+    let body = client.submit(PATH, &PurgeRequest::default()).await?;
+    let body = if wait { wait_until_done(&client, &env, body).await? } else { body };
     let purge: Purge = decode(&body)?;
     match purge.step {
         _ if admin.json() => print_json(&body),

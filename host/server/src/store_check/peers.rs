@@ -3,11 +3,9 @@
 use super::verdict::{self, Comparison, Verdict};
 use crate::Components;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use headwater_metadata::version::V15;
-use headwater_metadata::{Epoch, NodeId, Register, Session};
-use headwater_node_archive::Archive;
+use headwater_metadata::NodeId;
 use headwater_node_peer::{RpcError, StoreMatch, compare_store};
-use headwater_raft::{Member, RegisterError};
+use headwater_raft::Member;
 use headwater_store::internal::Stores;
 use headwater_store::{Store, StoreError};
 use std::collections::BTreeSet;
@@ -112,38 +110,6 @@ async fn compare_with(parts: &Components, member: Member, votes: bool, marker: O
             let serves = response.session.is_some() && response.session == metadata.view().session_of(node);
             comparison(serves, response.result)
         }
-        // The peer runs a release without this RPC.
-        Err(RpcError::Unsupported | RpcError::NotFound) => {
-            let status = metadata.status();
-            if metadata.view().version() < V15 || status.is_leader || marker.is_none() {
-                tracing::info!(%node, "cannot compare stores with a node of an earlier release");
-                comparison(false, StoreMatch::Same)
-            } else if status.leader == Some(member) {
-                comparison(true, compare_archives(parts).await.unwrap_or_else(StoreMatch::Unknown))
-            } else {
-                comparison(false, StoreMatch::Unknown("it runs an earlier release".into()))
-            }
-        }
         Err(error) => comparison(false, StoreMatch::Unknown(error.to_string())),
     }
-}
-
-/// Has the leader archive a new log entry, and looks for that entry in this node's store.
-async fn compare_archives(parts: &Components) -> Result<StoreMatch, String> {
-    let metadata = &parts.metadata;
-    let registration = parts.registration();
-    // Without a session, a node can only propose a registration. This one continues a session that never existed,
-    // so it is logged and rejected.
-    let session = Session { node: registration.node, epoch: Epoch(0) };
-    let entry =
-        Register { session, nonce: registration.nonce, continues: Some(Epoch(0)), info: registration.info };
-    match metadata.register(entry).await {
-        Ok(()) | Err(RegisterError::Rejected(_)) => {}
-        Err(error) => return Err(error.to_string()),
-    }
-    let index = metadata.view().index();
-    metadata.attach_archiver().ask_leader(index).await.ok_or("the leader did not write the archive")?;
-    let last = Archive::new(&parts.stores.main, metadata.status().cluster).last_entry().await;
-    let is_archived = last.map_err(|error| error.to_string())?.is_some_and(|last| last.index >= index);
-    Ok(if is_archived { StoreMatch::Same } else { StoreMatch::Different })
 }

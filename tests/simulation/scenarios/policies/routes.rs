@@ -152,26 +152,6 @@ fn an_older_request_only_gives_a_warning() {
 }
 
 #[test]
-fn a_node_of_an_older_release_contributes_its_sample() {
-    run(async {
-        let cluster = with_probe(182).await;
-        cluster.fail_point(3, "peer.no_request_classes", "error");
-        cluster.request(3, Method::GET, "/a", "").await;
-
-        let rehearsal = post(&cluster, "probe/rehearse", json!({ "config": "echo /a" }), 200).await;
-        let lockouts = texts(&rehearsal["lockouts"]);
-        assert!(
-            lockouts[0].contains("reads of `/a`") && lockouts[0].contains("in the last hour"),
-            "{lockouts:?}"
-        );
-        assert!(texts(&rehearsal["caveats"]).concat().contains("on node 3, an older release"), "{rehearsal}");
-
-        let routes = get(&cluster, "/admin/policy-routes").await;
-        assert_eq!((&routes["decisions"][0]["action"], &routes["total"]), (&json!("admit"), &json!(1)));
-    });
-}
-
-#[test]
 fn a_node_that_is_down_is_named() {
     run(async {
         let mut cluster = with_probe(186).await;
@@ -265,12 +245,6 @@ fn a_shadow_has_a_row_for_each_class() {
         let rows = Vec::from_iter(report.lines().map(|line| Vec::from_iter(line.split_whitespace())));
         for expected in [["append", "/a", "10.0.0.1", "1"], ["append", "/a", "10.0.0.2", "20"]] {
             assert!(rows.iter().any(|row| row.starts_with(&expected) && row.contains(&"403:")), "{report}");
-        }
-
-        cluster.fail_point(3, "peer.no_shadow_classes", "error");
-        let report = cluster.command(2, &["policy", "shadow"]).await.unwrap();
-        for text in ["on node 3, only totals and examples", "reject: 22", "    read /a3 from "] {
-            assert!(report.contains(text), "{report}");
         }
     });
 }

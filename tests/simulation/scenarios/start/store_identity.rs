@@ -52,15 +52,6 @@ fn a_copy_is_refused() {
 }
 
 #[test]
-fn a_copy_is_refused_beside_nodes_of_the_previous_release() {
-    scenario(async |cluster| {
-        cluster.start_three(2).await?;
-        [1, 2].into_iter().for_each(|node| cluster.fail_point(node, "peer.no_compare_store", "error"));
-        restart_on_a_copy(cluster).await
-    });
-}
-
-#[test]
 fn a_copy_is_refused_at_cluster_version_14() {
     scenario(async |cluster| {
         cluster.fail_point(1, "raft.bootstrap.v14", "error");

@@ -56,8 +56,7 @@ pub(super) async fn make(client: &AdminClient, before: &PolicyList, release: &Re
     let mut json = json!({ "config_diff": changes, "preview": null });
     match preview(client, &release.digest, config).await {
         Ok((body, preview)) => {
-            // An earlier release does not count the streams on forbidden nodes.
-            lines.extend(describe(&preview, body["forbidden"].is_u64()));
+            lines.extend(describe(&preview));
             json["preview"] = body;
         }
         Err(error) => lines.push(format!("the effect on existing streams is unknown: {error:#}")),
@@ -82,7 +81,7 @@ async fn preview(client: &AdminClient, digest: &str, config: &str) -> anyhow::Re
     Ok((body, preview))
 }
 
-fn describe(preview: &Preview, counts_forbidden: bool) -> Vec<String> {
+fn describe(preview: &Preview) -> Vec<String> {
     let Preview { moves, forbidden, blocked, .. } = *preview;
     let noun = if preview.evaluated < preview.streams { "sampled stream" } else { "assigned stream" };
     let streams = plural(preview.evaluated, noun);
@@ -96,7 +95,7 @@ fn describe(preview: &Preview, counts_forbidden: bool) -> Vec<String> {
             listed.map(|it| format!("{} on node {}: {}", it.stream, it.node, it.reason)),
             forbidden,
         ));
-    } else if counts_forbidden {
+    } else {
         lines.push(format!("no {noun} would be on a forbidden node"));
     }
     if blocked > 0 {

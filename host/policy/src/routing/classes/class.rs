@@ -68,7 +68,7 @@ pub enum RouteVerdict {
     Forward,
     /// Redirected to this named address, or to the default one.
     Redirect(Option<Arc<str>>),
-    /// Not rejected. An earlier release records nothing more.
+    /// Never recorded. It keeps the positions of the other variants on the wire.
     Admit,
 }
 

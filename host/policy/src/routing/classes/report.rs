@@ -1,10 +1,8 @@
 //! One node's table of request classes, as it reports it. Sent between nodes, so the field order is fixed.
 
 use super::table::drop_expired;
-use super::{ClassDecision, ClassKey, RequestClass, RouteVerdict};
-use crate::routing::SampledRequest;
+use super::{ClassDecision, RequestClass, RouteVerdict};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 use std::time::Duration;
 
 /// A request is recent for this long.
@@ -24,39 +22,10 @@ pub enum ClassFilter {
 pub struct ClassReport<V = RouteVerdict> {
     /// The classes, in no order.
     pub classes: Vec<RequestClass<V>>,
-    /// How long the node has been recording. `None` for the sample of an earlier release, whose requests are all
-    /// recent, but have no times or counts.
+    /// How long the node has been recording. Always set: it is an `Option` only on the wire.
     pub recorded_for: Option<Duration>,
     pub(super) now: u64,
     pub(super) activation: u64,
-}
-
-impl ClassReport {
-    /// Converts the sample of an earlier release.
-    pub fn from_sample(sample: Vec<SampledRequest>) -> ClassReport {
-        let mut classes = Vec::new();
-        for request in sample {
-            let key = ClassKey::of(&request);
-            let decision = ClassDecision {
-                verdict: RouteVerdict::Admit,
-                count: 0,
-                last: 0,
-                activation: 0,
-                example: Arc::new(request),
-                example_time: 0,
-            };
-            classes.push(RequestClass { key, decisions: vec![decision] });
-        }
-        ClassReport { classes, recorded_for: None, now: 0, activation: 0 }
-    }
-
-    /// The sample that an earlier release expects: recent requests that were admitted.
-    pub fn to_sample(&self) -> Vec<SampledRequest> {
-        let decisions = self.classes.iter().flat_map(|class| &class.decisions);
-        let recent =
-            decisions.filter(|decision| !decision.verdict.is_rejection() && self.is_recent(decision));
-        recent.map(|decision| SampledRequest::clone(&decision.example)).collect()
-    }
 }
 
 impl<V> ClassReport<V> {

@@ -67,21 +67,6 @@ fn a_class_has_its_decisions_with_counts_and_times() {
 }
 
 #[test]
-fn an_earlier_release_gets_the_recent_admitted_requests() {
-    let table = RequestClasses::new(Duration::ZERO);
-    append(&table, 0, "/old", "10.0.0.1");
-    append(&table, 5000, "/new", "10.0.0.1");
-    record(&table, 5000, Operation::Read, &request("/no", "10.0.0.1"), &Action::Reject(403, "no".into()));
-
-    let sample = report(&table, 5000).to_sample();
-    assert_eq!(Vec::from_iter(sample.iter().map(ToString::to_string)), ["append /new from 10.0.0.1"]);
-
-    let converted = ClassReport::from_sample(sample);
-    assert_eq!(describe(&converted.classes[0]), "/new 10.0.0.1");
-    assert!(converted.is_recent(&converted.classes[0].decisions[0]));
-}
-
-#[test]
 fn a_class_expires_after_eight_days() {
     let table = RequestClasses::new(Duration::ZERO);
     append(&table, 0, "/weekly", "10.0.0.1");
@@ -188,8 +173,11 @@ fn neither_a_busy_stream_nor_rejections_displace_the_sample() {
         record(&table, 20, Operation::Append, &scan, &Action::Reject(403, "no".into()));
     }
 
-    let sample = report(&table, 20).to_sample();
-    let others = sample.iter().filter(|request| request.path() != "/replies/busy");
+    let report = report(&table, 20);
+    let decisions = report.classes.iter().flat_map(|class| &class.decisions);
+    let admitted =
+        decisions.filter(|decision| !decision.verdict.is_rejection() && report.is_recent(decision));
+    let others = admitted.filter(|decision| decision.example.path() != "/replies/busy");
     assert_eq!(others.count(), 511);
 }
 
