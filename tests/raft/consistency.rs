@@ -3,6 +3,7 @@
 
 use crate::harness::{Node, Setup, assert_converged, create, logging, run, start, start_bare, until};
 use headwater_env::sim::World;
+use headwater_metadata::decision::{PlaceRequest, Verdict};
 use headwater_metadata::*;
 use headwater_raft::{ConsistencyStatus, Settings};
 use std::sync::Arc;
@@ -18,10 +19,10 @@ struct TestPlacement {
 }
 
 impl Placement for TestPlacement {
-    fn place(&self, _: Digest, _: &Subject, candidates: &[Candidate]) -> Choice {
+    fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
         self.calls.fetch_add(1, Relaxed);
-        let chosen = if self.last { candidates.last() } else { candidates.first() };
-        chosen.map_or(Choice::None, |candidate| Choice::Node(candidate.id))
+        let chosen = if self.last { request.candidates.last() } else { request.candidates.first() };
+        chosen.map_or(Verdict::NoPreference("".into()), |candidate| Verdict::Node(candidate.id, "".into()))
     }
     fn not_a_candidate(&self, _: Digest, _: NodeId) {}
     fn engine(&self) -> Digest {

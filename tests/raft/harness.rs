@@ -2,6 +2,7 @@
 
 use headwater_env::BoxFuture;
 use headwater_env::sim::World;
+use headwater_metadata::decision::{PlaceRequest, Verdict};
 use headwater_metadata::*;
 use headwater_node_peer::{ClusterPeers, Peers};
 use headwater_node_transport::{self as transport, Body, PeerError, Service, Transport};
@@ -25,8 +26,8 @@ pub fn run<T>(test: impl Future<Output = T>) -> T {
 pub struct NativePlacement;
 
 impl Placement for NativePlacement {
-    fn place(&self, _: Digest, _: &Subject, _: &[Candidate]) -> Choice {
-        Choice::None
+    fn decide(&self, _: &PlaceRequest<'_>) -> Verdict {
+        Verdict::NoPreference("".into())
     }
     fn not_a_candidate(&self, _: Digest, _: NodeId) {}
     fn engine(&self) -> Digest {

@@ -3,7 +3,8 @@
 
 use crate::harness::*;
 use headwater_env::sim::World;
-use headwater_metadata::{Candidate, Choice, Command, Digest, Needs, NodeId, Placement, Subject, sha256};
+use headwater_metadata::decision::{PlaceRequest, Verdict};
+use headwater_metadata::{Command, Digest, Needs, NodeId, Placement, sha256};
 use headwater_node_transport::PeerError;
 use headwater_raft::Settings;
 use http_body_util::{BodyExt, Full};
@@ -322,7 +323,7 @@ fn snapshot_transfer_resumes_after_a_reset() {
 struct Panicking;
 
 impl Placement for Panicking {
-    fn place(&self, _: Digest, _: &Subject, _: &[Candidate]) -> Choice {
+    fn decide(&self, _: &PlaceRequest<'_>) -> Verdict {
         panic!("a bug in placement")
     }
     fn not_a_candidate(&self, _: Digest, _: NodeId) {}

@@ -2,10 +2,8 @@
 
 use crate::harness::{create, info, logging};
 use headwater_env::{BoxFuture, Env};
-use headwater_metadata::{
-    Candidate, Choice, Command, Digest, Epoch, Needs, NodeId, Placement, Register, Session, Subject, View,
-    sha256,
-};
+use headwater_metadata::decision::{PlaceRequest, Verdict};
+use headwater_metadata::{Command, Digest, Epoch, Needs, NodeId, Placement, Register, Session, View, sha256};
 use headwater_node_transport::{self as transport, Transport};
 use headwater_raft::{Callbacks, ClusterId, DataDir, Metadata, RegisterError, Settings};
 use std::path::Path;
@@ -20,10 +18,10 @@ struct BlockingPlacement {
 }
 
 impl Placement for BlockingPlacement {
-    fn place(&self, _: Digest, _: &Subject, _: &[Candidate]) -> Choice {
+    fn decide(&self, _: &PlaceRequest<'_>) -> Verdict {
         let compiled = self.compiled.lock().unwrap();
         let _compiled = self.changed.wait_while(compiled, |compiled| !*compiled).unwrap();
-        Choice::None
+        Verdict::NoPreference("".into())
     }
     fn not_a_candidate(&self, _: Digest, _: NodeId) {}
     fn engine(&self) -> Digest {

@@ -6,8 +6,9 @@ use crate::{Archive, ArchiveError};
 use futures_util::future::join;
 use futures_util::stream::{self, StreamExt};
 use headwater_env::{BoxFuture, boxed};
+use headwater_metadata::decision::{PlaceRequest, Verdict};
 use headwater_metadata::storage::Sink;
-use headwater_metadata::{Candidate, Choice, Digest, Entry, NodeId, Placement, State, Subject, version};
+use headwater_metadata::{Digest, Entry, NodeId, Placement, State, version};
 use headwater_raft::ClusterId;
 use headwater_store::Store;
 use object_store::path::Path;
@@ -217,8 +218,8 @@ impl Replay {
 struct NativePlacement;
 
 impl Placement for NativePlacement {
-    fn place(&self, _: Digest, _: &Subject, _: &[Candidate]) -> Choice {
-        Choice::None
+    fn decide(&self, _: &PlaceRequest<'_>) -> Verdict {
+        Verdict::NoPreference("".into())
     }
 
     fn not_a_candidate(&self, _: Digest, _: NodeId) {}

@@ -1,17 +1,18 @@
 //! Tests of drain and rebalance planning.
 
 use super::*;
+use headwater_metadata::decision::{PlaceRequest, Verdict};
 use headwater_metadata::testing::*;
-use headwater_metadata::{Candidate, Choice, Needs, Outcome, Position, StreamEpoch, Subject, least_ratio};
+use headwater_metadata::{Candidate, Needs, Outcome, Position, StreamEpoch, least_ratio};
 
 const NO_POLICY: Digest = Digest([9; 32]);
 
 /// A policy implemented by a closure.
 struct Policy<F>(F);
 
-impl<F: Fn(&[Candidate]) -> Choice + Send + Sync> Placement for Policy<F> {
-    fn place(&self, _: Digest, _: &Subject, candidates: &[Candidate]) -> Choice {
-        self.0(candidates)
+impl<F: Fn(&[Candidate]) -> Verdict + Send + Sync> Placement for Policy<F> {
+    fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
+        self.0(request.candidates)
     }
     fn not_a_candidate(&self, _: Digest, _: NodeId) {}
     fn engine(&self) -> Digest {
@@ -21,17 +22,20 @@ impl<F: Fn(&[Candidate]) -> Choice + Send + Sync> Placement for Policy<F> {
 
 /// Places every stream on one node, if that is a candidate.
 fn all_to(node: u64) -> impl Placement {
-    Policy(move |_: &[Candidate]| Choice::Node(NodeId(node)))
+    Policy(move |_: &[Candidate]| Verdict::Node(NodeId(node), "".into()))
 }
 
 /// Fails for every stream.
 fn failing() -> impl Placement {
-    Policy(|_: &[Candidate]| Choice::Fault)
+    Policy(|_: &[Candidate]| Verdict::Fault("".into()))
 }
 
 /// The built-in rule as a custom policy.
 fn counting() -> impl Placement {
-    Policy(|candidates: &[Candidate]| least_ratio::choose(candidates).map_or(Choice::None, Choice::Node))
+    Policy(|candidates: &[Candidate]| {
+        least_ratio::choose(candidates)
+            .map_or(Verdict::NoPreference("".into()), |node| Verdict::Node(node, "".into()))
+    })
 }
 
 fn applied(outcome: Outcome) {

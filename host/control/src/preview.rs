@@ -4,7 +4,7 @@ use crate::Controller;
 use crate::planner::{self, Options, Plan};
 use crate::rebalance::{ONE_AT_A_TIME, PlanError};
 use headwater_metadata::decision::{Config, GroupRequest, Inputs, PlaceRequest, Settings, Verdict};
-use headwater_metadata::{Candidate, Choice, Digest, NodeId, Placement, StreamId, Subject, View};
+use headwater_metadata::{Digest, NodeId, Placement, StreamId, View};
 use headwater_node_api::preview::ForbiddenStream;
 use headwater_node_peer::ClusterTraffic;
 use headwater_policy::Planner;
@@ -123,10 +123,6 @@ struct FailureRecorder<'a> {
 }
 
 impl Placement for FailureRecorder<'_> {
-    fn place(&self, policy: Digest, subject: &Subject, candidates: &[Candidate]) -> Choice {
-        self.planner.place(policy, subject, candidates)
-    }
-
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
         let verdict = self.planner.decide(request);
         let message = match &verdict {

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
+use headwater_metadata::decision::{PlaceRequest, Verdict};
 use headwater_metadata::*;
 use std::collections::BTreeMap;
 
@@ -14,8 +15,8 @@ const ONE: Session = Session { node: NodeId(1), epoch: Epoch(100) };
 struct Native;
 
 impl Placement for Native {
-    fn place(&self, _: Digest, _: &Subject, _: &[Candidate]) -> Choice {
-        Choice::None
+    fn decide(&self, _: &PlaceRequest<'_>) -> Verdict {
+        Verdict::NoPreference("".into())
     }
 
     fn not_a_candidate(&self, _: Digest, _: NodeId) {}

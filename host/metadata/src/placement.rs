@@ -50,17 +50,6 @@ pub struct Subject {
     pub proposer_labels: BTreeMap<String, String>,
 }
 
-/// A policy's placement result.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Choice {
-    /// This node. Apply checks that it is a candidate.
-    Node(NodeId),
-    /// No preference: the built-in rule decides.
-    None,
-    /// The policy failed; the built-in rule decides.
-    Fault,
-}
-
 /// The node chosen for a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Chosen {
@@ -74,15 +63,9 @@ pub struct Chosen {
 
 /// Runs a policy's placement. Implemented by the Wasm host, and by fakes in tests.
 pub trait Placement: Send + Sync {
-    /// Calls the policy with this digest. May block until it is compiled. The result must not depend on
+    /// Calls the policy that the request names. May block until it is compiled. The result must not depend on
     /// node-local conditions.
-    fn place(&self, policy: Digest, subject: &Subject, candidates: &[Candidate]) -> Choice;
-
-    /// Like `place`, with a configuration, refusals and reasons. A wrapper must forward this method.
-    #[doc(hidden)]
-    fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
-        self.place(request.policy, request.subject, request.candidates).into()
-    }
+    fn decide(&self, request: &PlaceRequest<'_>) -> Verdict;
 
     /// The optional inputs that a configuration uses. A wrapper must forward this method.
     #[doc(hidden)]
@@ -97,7 +80,7 @@ pub trait Placement: Send + Sync {
         Ok(None)
     }
 
-    /// Called while `PutPolicy` is applied, with a component that `place` may need from now on. Any later
+    /// Called while `PutPolicy` is applied, with a component that `decide` may need from now on. Any later
     /// notification could be too late during log replay, because a `Place` in the same batch may need it.
     fn arrived(&self, _policy: Digest, _component: &Bytes) {}
 
@@ -116,27 +99,14 @@ pub trait Placement: Send + Sync {
         _proposer: NodeId,
         _candidates: &[Candidate],
         _chosen: Chosen,
-    ) {
-    }
-
-    /// Like `placed`, with the cause of a first use.
-    #[doc(hidden)]
-    fn placed_for(
-        &self,
-        state: &State,
-        stream: &Arc<Stream>,
-        proposer: NodeId,
-        candidates: &[Candidate],
-        chosen: Chosen,
         _cause: PlacementCause,
     ) {
-        self.placed(state, stream, proposer, candidates, chosen);
     }
 
     /// Called when a placement, transfer or refusal has entered a stream's history. Like `placed`, it is for
     /// node-local bookkeeping.
     fn decided(&self, _state: &State, _stream: StreamId, _proposer: NodeId) {}
 
-    /// Fingerprint of the engine that `place` runs on.
+    /// Fingerprint of the engine that `decide` runs on.
     fn engine(&self) -> Digest;
 }

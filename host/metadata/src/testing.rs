@@ -2,6 +2,7 @@
 
 #![allow(missing_docs, reason = "test support")]
 
+use crate::decision::{Config, PlaceRequest, Trigger, Verdict};
 use crate::*;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,13 +15,31 @@ pub const EVICT_AFTER: Duration = Duration::from_secs(3);
 pub struct Native;
 
 impl Placement for Native {
-    fn place(&self, _: Digest, _: &Subject, _: &[Candidate]) -> Choice {
-        Choice::None
+    fn decide(&self, _: &PlaceRequest<'_>) -> Verdict {
+        Verdict::NoPreference("".into())
     }
     fn not_a_candidate(&self, _: Digest, _: NodeId) {}
     fn engine(&self) -> Digest {
         Digest::BUILTIN
     }
+}
+
+/// Asks a policy without a configuration where a stream goes at its first use.
+pub fn first_use(
+    placement: &dyn Placement,
+    policy: Digest,
+    subject: &Subject,
+    candidates: &[Candidate],
+) -> Verdict {
+    placement.decide(&PlaceRequest {
+        policy,
+        config: &Config::default(),
+        subject,
+        candidates,
+        previous: None,
+        trigger: Trigger::FirstUse,
+        context: None,
+    })
 }
 
 /// A state that is built command by command.

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
 use headwater_guest_build::hostile::{Deed, Entry, When, component, hostile, module, world};
 use headwater_metadata::decision::Settings;
-use headwater_metadata::{Candidate, NodeId, Placement, StreamId, Subject};
+use headwater_metadata::testing::first_use;
+use headwater_metadata::{Candidate, NodeId, StreamId, Subject};
 use headwater_policy::{
     Operation, Options, Ownership, Policies, RouteRequest, builtin, digest_of, native_route,
 };
@@ -62,7 +63,7 @@ fn place(c: &mut Criterion) {
             })
             .collect();
         group.bench_with_input(BenchmarkId::new("component", size), &candidates, |b, candidates| {
-            b.iter(|| policies.place(builtin().0, &subject, black_box(candidates)))
+            b.iter(|| first_use(&policies, builtin().0, &subject, black_box(candidates)))
         });
 
         let plain: Vec<_> = candidates
@@ -133,7 +134,7 @@ fn worst(c: &mut Criterion) {
     for (name, make) in [("loop", &loops as &dyn Fn(Entry) -> Vec<u8>), ("memory", &pointers)] {
         let digest = with(make(Entry::Place));
         group.bench_function(BenchmarkId::new("place", name), |b| {
-            b.iter(|| policies.place(digest, &subject, std::slice::from_ref(&candidate)))
+            b.iter(|| first_use(&policies, digest, &subject, std::slice::from_ref(&candidate)))
         });
 
         policies.activate(with(make(Entry::Route)), &Settings::default()).expect("ready");

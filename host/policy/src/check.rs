@@ -52,13 +52,6 @@ pub struct Report {
     pub place_fuel: u64,
     /// Peak fuel used by a route during validation.
     pub route_fuel: u64,
-}
-
-/// A [`Report`] with the results that concern interface 0.3.0.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Checked {
-    /// The results for any interface version.
-    pub report: Report,
     /// Whether the component implements 0.3.0.
     pub configurable: bool,
     /// Whether routing receives the request under this configuration.
@@ -165,51 +158,34 @@ impl From<CheckFailure> for CheckError {
     }
 }
 
-/// Validates a pushed component for a cluster of `nodes` nodes. Blocks while it compiles.
-pub fn check(component: &[u8], nodes: usize) -> Result<Report, CheckError> {
-    Ok(check_configured(component, None, nodes)?.report)
-}
-
-/// Like [`check`]. With a configuration, it also makes the checks of an activation.
-pub fn check_configured(
-    component: &[u8],
-    config: Option<&Config>,
-    nodes: usize,
-) -> Result<Checked, CheckError> {
+/// Validates a component for a cluster of `nodes` nodes. With a configuration, it also makes the checks of an
+/// activation. Blocks while it compiles.
+pub fn check(component: &[u8], config: Option<&Config>, nodes: usize) -> Result<Report, CheckError> {
     validate(component, &compile_pushed(component)?, config, nodes, None, &|| true)
 }
 
-/// Like [`check_configured`], and shows what the policy prints.
-pub fn check_with_console(
-    component: &[u8],
-    config: Option<&Config>,
-    nodes: usize,
-    console: Arc<Console>,
-) -> Result<Checked, CheckError> {
-    validate(component, &compile_pushed(component)?, config, nodes, Some(console), &|| true)
-}
-
-/// Like [`check_with_console`], and measures a placement, unless the policy lacks its configuration.
+/// Like [`check`], and measures a placement, unless the policy lacks its configuration. What the policy prints goes
+/// to `console`.
 pub fn check_with_cost(
     component: &[u8],
     config: Option<&Config>,
     nodes: usize,
     console: Option<Arc<Console>>,
     clock: &dyn Clock,
-) -> Result<(Checked, Option<Cost>), CheckError> {
+) -> Result<(Report, Option<Cost>), CheckError> {
     let code = compile_pushed(component)?;
-    let checked = validate(component, &code, config, nodes, console, &|| true)?;
-    if checked.missing_config.is_some() {
-        return Ok((checked, None));
+    let report = validate(component, &code, config, nodes, console, &|| true)?;
+    if report.missing_config.is_some() {
+        return Ok((report, None));
     }
     let linked = load(&code, FuelBudget::of(component)?, Limits::STANDARD)?;
     let program = linked.configure(config.unwrap_or(&Config::default()))?;
-    let cost = cost::measure(&program, nodes, checked.report.description.needs, clock);
+    let cost = cost::measure(&program, nodes, report.description.needs, clock);
     let cost = cost.map_err(|fault| match fault.cause {
         Cause::Host => CheckError::Host(fault.to_string()),
         _ => CheckError::Battery(format!("placing a new stream: {fault}")),
     })?;
-    Ok((checked, Some(cost)))
+    Ok((report, Some(cost)))
 }
 
 /// The first step of [`check`]: compiles the component.
@@ -226,7 +202,7 @@ pub(crate) fn validate(
     nodes: usize,
     console: Option<Arc<Console>>,
     time: &dyn Fn() -> bool,
-) -> Result<Checked, CheckError> {
+) -> Result<Report, CheckError> {
     let budget = FuelBudget::of(component)?;
     let attempt =
         |budget, console| validate_with(budget, component.len(), code, config, nodes, console, time);
@@ -256,7 +232,7 @@ fn validate_with(
     nodes: usize,
     console: Option<Arc<Console>>,
     time: &dyn Fn() -> bool,
-) -> Result<Checked, CheckFailure> {
+) -> Result<Report, CheckFailure> {
     let strict = load(code, budget, Limits::STRICT)?;
     let mut standard = load(code, budget, Limits::STANDARD)?;
     standard.console = console;
@@ -277,8 +253,12 @@ fn validate_with(
         None => validation::run(&strict, &standard, nodes, description.needs, time)?,
     };
 
-    Ok(Checked {
-        report: Report { description, exports, size, place_fuel, route_fuel },
+    Ok(Report {
+        description,
+        exports,
+        size,
+        place_fuel,
+        route_fuel,
         configurable,
         needs_request: strict.needs_request(),
         headers: strict.headers().to_vec(),

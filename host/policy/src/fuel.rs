@@ -162,6 +162,6 @@ mod tests {
             assert!(text.parse::<FuelBudget>().unwrap_err().contains("from 1 to 64"), "{text}");
         }
         let excessive = FuelBudget(65).apply_to(crate::builtin().1).unwrap();
-        assert!(crate::check(&excessive, 1).unwrap_err().to_string().contains("from 1 to 64"));
+        assert!(crate::check(&excessive, None, 1).unwrap_err().to_string().contains("from 1 to 64"));
     }
 }

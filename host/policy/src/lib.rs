@@ -53,7 +53,7 @@ mod validation;
 
 #[doc(hidden)]
 pub use bindings::VERSIONS as INTERFACE_VERSIONS;
-pub use check::{CheckError, Description, Report, check};
+pub use check::{CheckError, Description, Report, check, check_with_cost};
 #[doc(hidden)]
 pub use code::limit_compiler_memory;
 pub use code::{CompilationCache, compiler};
@@ -68,11 +68,10 @@ pub use routing::{
 };
 pub use routing::{Decision, Memory, Operation, Ownership, native_route};
 pub use shadow::{Differences, Example, Findings, Tally};
-pub use trial::{Node, NodeLoad, Placed, ResourceError, Trial};
+pub use trial::{Node, NodeLoad, ResourceError, Trial};
 
 #[doc(hidden)]
 pub use {
-    check::{Checked, check_configured, check_with_console, check_with_cost},
     console::Console,
     cost::Cost,
     decisions::ExportedDecision,

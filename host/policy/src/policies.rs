@@ -10,7 +10,7 @@ mod place;
 pub(crate) use activation::Activation;
 pub use place::{LivePlanner, Planner, Purpose};
 
-use crate::check::{CheckError, Checked, compile_pushed, describe, other_version, validate};
+use crate::check::{CheckError, Report, compile_pushed, describe, other_version, validate};
 use crate::code::{Budget, Code, CompilationCache, CompileError, compile};
 use crate::config::{ConfigCache, ConfigError, Prepared};
 use crate::counters::{Cause, Counters, Counts};
@@ -225,7 +225,7 @@ impl Policies {
         config: Option<&Config>,
         nodes: usize,
         time: &dyn Fn() -> bool,
-    ) -> Result<Checked, CheckError> {
+    ) -> Result<Report, CheckError> {
         let code = {
             let _one_at_a_time = self.compiler.lock();
             compile_pushed(component)?

@@ -3,8 +3,9 @@
 use super::*;
 use crate::routing::{Operation, Ownership};
 use crate::{Action, Decision, RouteOutcome, RouteRequest};
-use headwater_metadata::decision::Settings;
-use headwater_metadata::{Candidate, Choice, Placement, StreamId, Subject};
+use headwater_metadata::decision::{Settings, Verdict};
+use headwater_metadata::testing::first_use;
+use headwater_metadata::{Candidate, Placement, StreamId, Subject};
 
 fn policies() -> Policies {
     Policies::new(Options::default()).expect("engines")
@@ -56,8 +57,8 @@ fn the_built_in_policy_places_and_routes() {
     policies.activate(digest, &Settings::default()).expect("ready");
     assert_eq!(policies.ready(), [digest]);
     assert_eq!(
-        policies.place(digest, &subject(), &[candidate(1, 1, 1), candidate(2, 4, 3)]),
-        Choice::Node(NodeId(2))
+        first_use(&policies, digest, &subject(), &[candidate(1, 1, 1), candidate(2, 4, 3)]),
+        Verdict::Node(NodeId(2), "".into())
     );
     let routed = policies
         .route(RouteRequest::new(NodeId(1), Operation::Append, Ownership::Opened(NodeId(2)), None), |_| true);
@@ -77,7 +78,7 @@ fn the_built_in_policy_places_and_routes() {
 
 #[test]
 fn the_built_in_policy_passes_the_check() {
-    let report = crate::check(builtin().1, 3).expect("accepted");
+    let report = crate::check(builtin().1, None, 3).expect("accepted");
     assert_eq!(report.description.name, "least-ratio");
     assert!(report.place_fuel > 0 && report.route_fuel > 0);
 }
@@ -85,7 +86,10 @@ fn the_built_in_policy_passes_the_check() {
 #[test]
 fn placement_compiles_on_demand() {
     let policies = policies();
-    assert_eq!(policies.place(builtin().0, &subject(), &[candidate(3, 1, 0)]), Choice::Node(NodeId(3)));
+    assert_eq!(
+        first_use(&policies, builtin().0, &subject(), &[candidate(3, 1, 0)]),
+        Verdict::Node(NodeId(3), "".into())
+    );
 }
 
 #[test]
@@ -99,7 +103,7 @@ fn digest_mismatch_prevents_running() {
     let digest = Digest([7; 32]);
     let refused = policies.prepare(digest, Bytes::from_static(builtin().1));
     assert!(matches!(refused, Err(NotReady::Broken(d, _)) if d == digest), "{refused:?}");
-    assert_eq!(policies.place(digest, &subject(), &[candidate(3, 1, 0)]), Choice::Fault);
+    assert!(matches!(first_use(&policies, digest, &subject(), &[candidate(3, 1, 0)]), Verdict::Fault(_)));
     assert_eq!(policies.counters().placement_fallback(Cause::Broken), 1);
 }
 
@@ -116,7 +120,7 @@ fn placement_waits_for_a_late_policy() {
         late.arrive(digest, Bytes::from_static(b"late"));
     });
     // The bytes arrive but are not a component, which is a guest fault and not a host error.
-    assert_eq!(policies.place(digest, &subject(), &[candidate(3, 1, 0)]), Choice::Fault);
+    assert!(matches!(first_use(&*policies, digest, &subject(), &[candidate(3, 1, 0)]), Verdict::Fault(_)));
     assert_eq!(policies.counters().waits, 1);
     arrival.join().expect("arrival");
 }
@@ -134,7 +138,7 @@ fn missing_policy_stops_the_node() {
     .expect("engines");
     let digest = Digest([9; 32]);
     let placed = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        policies.place(digest, &subject(), &[candidate(3, 1, 0)])
+        first_use(&policies, digest, &subject(), &[candidate(3, 1, 0)])
     }));
     assert!(placed.is_err(), "stopping is better than diverging from other nodes");
     assert_eq!(*told.lock(), [digest]);
@@ -160,12 +164,16 @@ fn placement_waits_for_a_free_instance() {
     }
     assert!(!held.is_empty());
     std::thread::scope(|scope| {
-        let placed = scope.spawn(|| policies.place(digest, &subject(), &[candidate(3, 1, 0)]));
+        let placed = scope.spawn(|| first_use(&policies, digest, &subject(), &[candidate(3, 1, 0)]));
         while policies.counters().waits == 0 {
             std::thread::yield_now();
         }
         held.clear();
-        assert_eq!(placed.join().expect("no panic"), Choice::Node(NodeId(3)), "the policy decided");
+        assert_eq!(
+            placed.join().expect("no panic"),
+            Verdict::Node(NodeId(3), "".into()),
+            "the policy decided"
+        );
     });
     assert_eq!(policies.counters().fallbacks(), 0);
 }
@@ -238,8 +246,14 @@ fn swap_under_load_succeeds_and_frees_code() {
                 .expect("ready");
             // Placement selects the policy by digest, regardless of which one routes.
             let candidates = [candidate(1, 1, 0), candidate(2, 1, 0)];
-            assert_eq!(policies.place(first, &subject(), &candidates), Choice::Node(NodeId(1)));
-            assert_eq!(policies.place(second, &subject(), &candidates), Choice::Node(NodeId(2)));
+            assert_eq!(
+                first_use(&policies, first, &subject(), &candidates),
+                Verdict::Node(NodeId(1), "".into())
+            );
+            assert_eq!(
+                first_use(&policies, second, &subject(), &candidates),
+                Verdict::Node(NodeId(2), "".into())
+            );
         }
         stop.store(true, Relaxed);
     });
@@ -277,7 +291,10 @@ fn restart_uses_the_compilation_cache() {
     first.prepare(digest, Bytes::from_static(component)).expect("compiles");
     assert_eq!(counted(&first), (1, 0));
     let second = started();
-    assert_eq!(second.place(digest, &subject(), &[candidate(3, 1, 0)]), Choice::Node(NodeId(3)));
+    assert_eq!(
+        first_use(&second, digest, &subject(), &[candidate(3, 1, 0)]),
+        Verdict::Node(NodeId(3), "".into())
+    );
     assert_eq!(counted(&second), (0, 1), "placement needs no compiler either");
     second.activate(digest, &Settings::default()).expect("ready");
     let routed = second

@@ -99,15 +99,6 @@ impl Node {
     }
 }
 
-/// The result of a placement.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Placed {
-    /// The node; `None` when there is no candidate or the policy refuses.
-    pub node: Option<NodeId>,
-    /// The cause of the fallback, if the native rule decided.
-    pub fallback: Option<Cause>,
-}
-
 /// The host has no memory or free instance for the policy. The policy is not at fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot allocate {0}")]
@@ -234,25 +225,6 @@ impl Trial {
         if self.description.needs.labels { labels.clone() } else { BTreeMap::new() }
     }
 
-    /// Chooses an owner as apply does. The policy is not called without candidates, and the native rule
-    /// decides if it fails.
-    pub fn place(&self, subject: &Subject, candidates: &[Candidate]) -> Result<Placed, ResourceError> {
-        let Decided { node, fallback, .. } = self.decide(subject, candidates, None, Trigger::FirstUse)?;
-        Ok(Placed { node, fallback })
-    }
-
-    /// Like [`Trial::place`], for any trigger and with the reason.
-    #[doc(hidden)]
-    pub fn decide(
-        &self,
-        subject: &Subject,
-        candidates: &[Candidate],
-        previous: Option<NodeId>,
-        trigger: Trigger,
-    ) -> Result<Decided, ResourceError> {
-        self.decide_with(subject, candidates, previous, trigger, &Context::default())
-    }
-
     /// The optional inputs that the configuration uses.
     #[doc(hidden)]
     pub fn inputs(&self) -> Inputs {
@@ -275,9 +247,9 @@ impl Trial {
             .unwrap_or_else(|fault| vec![format!("the policy failed while listing its warnings: {fault}")])
     }
 
-    /// Like [`Trial::decide`], with optional inputs. A stream joins its group as it does in a cluster.
-    #[doc(hidden)]
-    pub fn decide_with(
+    /// Chooses an owner as apply does. The policy is not called without candidates, and the native rule decides if it
+    /// fails. A stream joins its group as it does in a cluster.
+    pub fn decide(
         &self,
         subject: &Subject,
         candidates: &[Candidate],

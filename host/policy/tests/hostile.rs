@@ -4,8 +4,9 @@
 use bytes::Bytes;
 use headwater_env::{BoxFuture, Clock};
 use headwater_guest_build::hostile::{Deed, Entry, When, component, hostile, module, world};
-use headwater_metadata::decision::{Config, PlaceRequest, Settings, Trigger, Verdict};
-use headwater_metadata::{Candidate, Choice, Digest, NodeId, Placement, StreamId, Subject};
+use headwater_metadata::decision::{Config, Context, Settings, Trigger, Verdict};
+use headwater_metadata::testing::first_use;
+use headwater_metadata::{Candidate, Digest, NodeId, Placement, StreamId, Subject};
 use headwater_policy::{
     Action, Cause, CheckError, Decision, MAX_COMPONENT_BYTES, Operation, Options, Ownership, Planner,
     Policies, RouteOutcome, RouteRequest, Trial, all_is_metered, builtin, check, digest_of,
@@ -62,7 +63,10 @@ fn with(policies: &Policies, component: Vec<u8>) -> Digest {
 
 /// Checks that the built-in policy still works.
 fn assert_builtin_works(policies: &Policies) {
-    assert_eq!(policies.place(builtin().0, &subject("/a"), &candidates()), Choice::Node(NodeId(1)));
+    assert_eq!(
+        first_use(policies, builtin().0, &subject("/a"), &candidates()),
+        Verdict::Node(NodeId(1), "".into())
+    );
 }
 
 /// Cases: WSM-01.
@@ -73,10 +77,13 @@ fn placement_trap_falls_back_and_recovers() {
         let digest = with(&policies, hostile(Entry::Place, deed, When::Provoked).expect("made"));
         let before = policies.counters();
         for _ in 0..3 {
-            assert_eq!(policies.place(digest, &subject("/boom/1"), &candidates()), Choice::Fault, "{deed:?}");
+            assert!(
+                matches!(first_use(&policies, digest, &subject("/boom/1"), &candidates()), Verdict::Fault(_)),
+                "{deed:?}"
+            );
             assert_eq!(
-                policies.place(digest, &subject("/a"), &candidates()),
-                Choice::Node(NodeId(1)),
+                first_use(&policies, digest, &subject("/a"), &candidates()),
+                Verdict::Node(NodeId(1), "".into()),
                 "{deed:?}"
             );
         }
@@ -131,18 +138,18 @@ fn host_survives_traps_at_every_entry() {
         for (deed, cause) in DEEDS.into_iter().filter(|(deed, _)| !matches!(deed, Deed::BadResult)) {
             let digest = with(&policies, hostile(entry, deed, When::Always).expect("made"));
             policies.activate(digest, &Settings::default()).expect("ready");
-            let placed = policies.place(digest, &subject("/a"), &candidates());
+            let placed = first_use(&policies, digest, &subject("/a"), &candidates());
             let routed = policies.route(
                 RouteRequest::new(NodeId(1), Operation::Read, Ownership::Placed(NodeId(2)), None),
                 |_| true,
             );
             assert_eq!(routed.action.decision(), Decision::Redirect(NodeId(2)), "{entry:?} {deed:?}");
             let places = matches!(entry, Entry::Start | Entry::Realloc | Entry::Place);
-            assert_eq!(
-                placed,
-                if places { Choice::Fault } else { Choice::Node(NodeId(1)) },
-                "{entry:?} {deed:?}"
-            );
+            if places {
+                assert!(matches!(placed, Verdict::Fault(_)), "{entry:?} {deed:?}: {placed:?}");
+            } else {
+                assert_eq!(placed, Verdict::Node(NodeId(1), "".into()), "{entry:?} {deed:?}");
+            }
             let routes = matches!(entry, Entry::Start | Entry::Route);
             assert_eq!(routed.fallback, routes.then_some(routing_cause(deed, cause)), "{entry:?} {deed:?}");
             assert_builtin_works(&policies);
@@ -155,12 +162,15 @@ fn invalid_results_are_counted_separately() {
     let policies = policies();
     let stranger = with(&policies, hostile(Entry::Place, Deed::Names(77), When::Always).expect("made"));
     // Placement returns the guest's choice. Apply checks it against the candidates and reports back.
-    assert_eq!(policies.place(stranger, &subject("/a"), &candidates()), Choice::Node(NodeId(77)));
+    assert_eq!(
+        first_use(&policies, stranger, &subject("/a"), &candidates()),
+        Verdict::Node(NodeId(77), "".into())
+    );
     policies.not_a_candidate(stranger, NodeId(77));
     assert_eq!(policies.counters().placement_fallback(Cause::NotACandidate), 1);
 
     let shy = with(&policies, hostile(Entry::Place, Deed::NoAnswer, When::Always).expect("made"));
-    assert_eq!(policies.place(shy, &subject("/a"), &candidates()), Choice::None);
+    assert_eq!(first_use(&policies, shy, &subject("/a"), &candidates()), Verdict::NoPreference("".into()));
     assert_eq!(policies.counters().placement_fallback(Cause::NoAnswer), 1);
 
     let lost = with(&policies, hostile(Entry::Route, Deed::Names(77), When::Always).expect("made"));
@@ -188,10 +198,13 @@ fn planner_calls_do_not_count_faults() {
     let digest = with(&policies, hostile(Entry::Place, Deed::Panic, When::Provoked).expect("made"));
     let before = policies.counters();
     let planner = Planner(&policies);
-    assert_eq!(planner.place(digest, &subject("/boom"), &candidates()), Choice::Fault);
-    assert_eq!(planner.place(digest, &subject("/a"), &candidates()), Choice::Node(NodeId(1)));
+    assert!(matches!(first_use(&planner, digest, &subject("/boom"), &candidates()), Verdict::Fault(_)));
+    assert_eq!(
+        first_use(&planner, digest, &subject("/a"), &candidates()),
+        Verdict::Node(NodeId(1), "".into())
+    );
     assert_eq!((policies.faults(digest), policies.counters()), (0, before));
-    policies.place(digest, &subject("/boom"), &candidates());
+    first_use(&policies, digest, &subject("/boom"), &candidates());
     assert_eq!(policies.faults(digest), 1);
 }
 
@@ -363,8 +376,8 @@ fn results_are_deterministic() {
         let text = module(Entry::Place, Deed::Names(424_242), When::Always)
             .replace("(i64.const 424242)", &format!("(i64.reinterpret_f64 {nan})"));
         let digest = with(&policies, component(&world().expect("world"), &text).expect("made"));
-        let placed = policies.place(digest, &subject("/a"), &candidates());
-        assert_eq!(placed, Choice::Node(NodeId(0x7ff8_0000_0000_0000)), "{nan}");
+        let placed = first_use(&policies, digest, &subject("/a"), &candidates());
+        assert_eq!(placed, Verdict::Node(NodeId(0x7ff8_0000_0000_0000), "".into()), "{nan}");
     }
     // Each placement has a fresh instance, so no state survives from an earlier call.
     let counting = module(Entry::Place, Deed::Names(424_242), When::Always)
@@ -373,7 +386,10 @@ fn results_are_deterministic() {
         .replace("(i32.store8 (i32.const 1024) (i32.const 1))", "(global.set $calls (i64.add (global.get $calls) (i64.const 1))) (i32.store8 (i32.const 1024) (i32.const 1))");
     let digest = with(&policies, component(&world().expect("world"), &counting).expect("made"));
     for _ in 0..10 {
-        assert_eq!(policies.place(digest, &subject("/a"), &candidates()), Choice::Node(NodeId(1)));
+        assert_eq!(
+            first_use(&policies, digest, &subject("/a"), &candidates()),
+            Verdict::Node(NodeId(1), "".into())
+        );
     }
 }
 
@@ -382,7 +398,7 @@ fn results_are_deterministic() {
 fn rejects_threads_and_relaxed_simd() {
     let with_code = |code: &str| {
         let text = module(Entry::Place, Deed::NoAnswer, When::Always).replacen("(func $start ", code, 1);
-        check(&component(&world().expect("world"), &text).expect("made"), 3)
+        check(&component(&world().expect("world"), &text).expect("made"), None, 3)
     };
     with_code("(func $start ").expect("as it is");
     let simd = "(func $start (drop (i32x4.trunc_sat_f32x4_s (v128.const i32x4 1 2 3 4))) ";
@@ -409,8 +425,8 @@ fn memory_cannot_exceed_the_limit() {
     for (pages, allowed) in [("16", true), ("1100", false), ("65535", false), ("65536", false), ("-1", false)]
     {
         let digest = with(&policies, component(&world().expect("world"), &grow(pages)).expect("made"));
-        let placed = policies.place(digest, &subject("/a"), &candidates());
-        assert_eq!(placed == Choice::Fault, !allowed, "{pages} pages: {placed:?}");
+        let placed = first_use(&policies, digest, &subject("/a"), &candidates());
+        assert_eq!(matches!(placed, Verdict::Fault(_)), !allowed, "{pages} pages: {placed:?}");
     }
     assert_eq!(policies.counters().waits, 0, "never treated as a host error");
 
@@ -419,27 +435,22 @@ fn memory_cannot_exceed_the_limit() {
         let trial =
             Trial::load(&component(&world().expect("world"), &trapping).expect("made"), &Config::default())
                 .expect("loads");
-        trial.place(&subject("/a"), &candidates()).expect("runs");
+        trial
+            .decide(&subject("/a"), &candidates(), None, Trigger::FirstUse, &Context::default())
+            .expect("runs");
         let failure = &trial.problems()[0];
         assert_eq!(failure.ends_with("out of memory: the memory limit is 64 MiB"), names_limit, "{failure}");
     }
 
     // Nodes of earlier releases must record the same reason.
-    let verdict = policies.decide(&PlaceRequest {
-        policy: with(&policies, component(&world().expect("world"), &grow("1100")).expect("made")),
-        config: &Config::default(),
-        subject: &subject("/a"),
-        candidates: &candidates(),
-        previous: None,
-        trigger: Trigger::FirstUse,
-        context: None,
-    });
+    let digest = with(&policies, component(&world().expect("world"), &grow("1100")).expect("made"));
+    let verdict = first_use(&policies, digest, &subject("/a"), &candidates());
     assert_eq!(verdict, Verdict::Fault("wasm trap: wasm `unreachable` instruction executed".into()));
 
     // A component whose initial memory is too large is rejected.
     let large =
         module(Entry::Place, Deed::NoAnswer, When::Always).replace("\"memory\") 1)", "\"memory\") 2000)");
-    assert!(check(&component(&world().expect("world"), &large).expect("made"), 3).is_err());
+    assert!(check(&component(&world().expect("world"), &large).expect("made"), None, 3).is_err());
 }
 
 /// Cases: WSM-03.
@@ -488,27 +499,29 @@ fn deactivation_frees_routing_instances() {
 fn check_rejects_faulty_policies() {
     for (deed, cause) in DEEDS {
         for entry in [Entry::Place, Entry::Route] {
-            let refused = check(&hostile(entry, deed, When::Always).expect("made"), 3).expect_err("refused");
+            let refused =
+                check(&hostile(entry, deed, When::Always).expect("made"), None, 3).expect_err("refused");
             let CheckError::Battery(why) = refused else { panic!("{entry:?} {deed:?}: {refused:?}") };
             let cause = if entry == Entry::Route { routing_cause(deed, cause) } else { cause };
             assert!(why.contains(cause.as_str()), "{why}");
         }
         for entry in [Entry::Describe, Entry::DescribeReturn] {
-            let refused = check(&hostile(entry, deed, When::Always).expect("made"), 3).expect_err("refused");
+            let refused =
+                check(&hostile(entry, deed, When::Always).expect("made"), None, 3).expect_err("refused");
             assert!(matches!(refused, CheckError::Description(_)), "{entry:?} {deed:?}: {refused:?}");
         }
         let refused =
-            check(&hostile(Entry::Start, deed, When::Always).expect("made"), 3).expect_err("refused");
+            check(&hostile(Entry::Start, deed, When::Always).expect("made"), None, 3).expect_err("refused");
         assert!(matches!(refused, CheckError::Battery(_)), "{deed:?}: {refused:?}");
     }
     for entry in [Entry::Place, Entry::Route] {
-        let refused =
-            check(&hostile(entry, Deed::Names(77), When::Always).expect("made"), 3).expect_err("refused");
+        let refused = check(&hostile(entry, Deed::Names(77), When::Always).expect("made"), None, 3)
+            .expect_err("refused");
         assert!(matches!(refused, CheckError::Battery(_)), "{refused:?}");
         // A fault that needs specific input passes validation. Only the fallback guards against it.
-        check(&hostile(entry, Deed::Panic, When::Provoked).expect("made"), 3).expect("accepted");
+        check(&hostile(entry, Deed::Panic, When::Provoked).expect("made"), None, 3).expect("accepted");
     }
-    check(&hostile(Entry::Place, Deed::NoAnswer, When::Always).expect("made"), 3)
+    check(&hostile(Entry::Place, Deed::NoAnswer, When::Always).expect("made"), None, 3)
         .expect("no preference is a valid result");
 }
 
@@ -516,18 +529,21 @@ fn check_rejects_faulty_policies() {
 fn check_explains_invalid_components() {
     let good = builtin().1;
     let nine_megabytes = vec![0; 9 << 20];
-    assert_eq!(check(&nine_megabytes, 3), Err(CheckError::TooLarge(9 << 20)));
+    assert_eq!(check(&nine_megabytes, None, 3), Err(CheckError::TooLarge(9 << 20)));
     assert!(nine_megabytes.len() > MAX_COMPONENT_BYTES);
-    assert!(matches!(check(b"", 3), Err(CheckError::Malformed(_))));
-    assert!(matches!(check(b"#!/bin/sh", 3), Err(CheckError::Malformed(_))));
-    assert!(matches!(check(&good[..good.len() / 2], 3), Err(CheckError::Malformed(_))));
-    assert_eq!(check(b"\0asm\x01\0\0\0", 3), Err(CheckError::CoreModule));
-    assert!(matches!(check(b"\0asm\x0d\0\x01\0", 3), Err(CheckError::Exports(_))), "an empty component");
+    assert!(matches!(check(b"", None, 3), Err(CheckError::Malformed(_))));
+    assert!(matches!(check(b"#!/bin/sh", None, 3), Err(CheckError::Malformed(_))));
+    assert!(matches!(check(&good[..good.len() / 2], None, 3), Err(CheckError::Malformed(_))));
+    assert_eq!(check(b"\0asm\x01\0\0\0", None, 3), Err(CheckError::CoreModule));
+    assert!(
+        matches!(check(b"\0asm\x0d\0\x01\0", None, 3), Err(CheckError::Exports(_))),
+        "an empty component"
+    );
     for at in (8..good.len()).step_by(997) {
         let mut damaged = good.to_vec();
         damaged[at] ^= 0x55;
         // Most are rejected, but a changed constant may pass. The host must not crash.
-        let _ = check(&damaged, 3);
+        let _ = check(&damaged, None, 3);
     }
 }
 
@@ -538,7 +554,7 @@ fn imports_are_refused_by_name() {
     let module = module(Entry::Place, Deed::NoAnswer, When::Always)
         .replacen("(module", "(module (import \"$root\" \"now\" (func $now (result i64)))", 1)
         .replacen("(func $start ", "(func $start (drop (call $now))", 1);
-    let refused = check(&component(&wit, &module).expect("made"), 3).expect_err("refused");
+    let refused = check(&component(&wit, &module).expect("made"), None, 3).expect_err("refused");
     assert_eq!(refused, CheckError::Imports(vec!["now".to_owned()]));
     assert!(refused.to_string().contains("now"));
 }
@@ -596,7 +612,7 @@ fn version_error_names_both_versions() {
     let module = module(Entry::Place, Deed::NoAnswer, When::Always);
     let version = |v: &str| {
         let component = component(&wit.replace("@0.2.0", v), &module.replace("@0.2.0", v)).expect("made");
-        check(&component, 3)
+        check(&component, None, 3)
     };
     version("@0.2.0").expect("ours");
     for other in ["@0.1.0", "@1.0.0", "@0.0.9"] {
@@ -613,12 +629,12 @@ fn export_types_are_checked() {
     let wit = world().expect("world");
     let one_field_more = wit.replace("    slots: u32,", "    slots: u32,\n    weight: u32,");
     assert_ne!(wit, one_field_more);
-    let refused = check(&component(&one_field_more, &module).expect("made"), 3);
+    let refused = check(&component(&one_field_more, &module).expect("made"), None, 3);
     assert!(matches!(refused, Err(CheckError::Exports(_))), "{refused:?}");
 
     let no_routing = wit.replace("  export routing;\n", "");
     assert_ne!(wit, no_routing);
-    let refused = check(&component(&no_routing, &module).expect("made"), 3);
+    let refused = check(&component(&no_routing, &module).expect("made"), None, 3);
     assert!(matches!(refused, Err(CheckError::Exports(_))), "{refused:?}");
 }
 
@@ -628,7 +644,7 @@ fn export_types_are_checked() {
 #[test]
 fn rejects_obsolete_and_foreign_components() {
     let released = include_bytes!("released/0.1.0.wasm");
-    let refused = check(released, 3).expect_err("refused").to_string();
+    let refused = check(released, None, 3).expect_err("refused").to_string();
     assert_eq!(
         refused,
         "this component exports headwater:policy@0.1.0, this host runs headwater:policy@0.2.0 and 0.3.0"
@@ -649,12 +665,12 @@ fn rejects_obsolete_and_foreign_components() {
         (func $run (result (result)) (canon lift (core func $i "run")))
         (instance $cli (export "run" (func $run)))
         (export "wasi:cli/run@0.2.6" (instance $cli)))"#;
-    let refused = check(&wat::parse_str(command).expect("parses"), 3).expect_err("refused").to_string();
+    let refused = check(&wat::parse_str(command).expect("parses"), None, 3).expect_err("refused").to_string();
     assert!(refused.contains("wasi:cli/environment@0.2.6, wasi:io/poll@0.2.6"), "{refused}");
     assert!(refused.contains("on the source, which builds without WASI"), "{refused}");
 
     let old_command = r#"(module (import "wasi_snapshot_preview1" "proc_exit" (func (param i32))) (func (export "_start")))"#;
-    assert_eq!(check(&wat::parse_str(old_command).expect("parses"), 3), Err(CheckError::CoreModule));
+    assert_eq!(check(&wat::parse_str(old_command).expect("parses"), None, 3), Err(CheckError::CoreModule));
 }
 
 #[test]
@@ -663,6 +679,6 @@ fn stored_policy_without_exports_falls_back() {
     let component = b"\0asm\x0d\0\x01\0".to_vec();
     let digest = digest_of(&component);
     assert!(policies.prepare(digest, component.into()).is_err());
-    assert_eq!(policies.place(digest, &subject("/a"), &candidates()), Choice::Fault);
+    assert!(matches!(first_use(&policies, digest, &subject("/a"), &candidates()), Verdict::Fault(_)));
     assert_eq!(policies.counters().placement_fallback(Cause::Broken), 1);
 }

@@ -9,8 +9,9 @@ mod native;
 
 use bytes::Bytes;
 use headwater_guest_build::{Manifest, Workspace, differences, sha256};
-use headwater_metadata::decision::Settings;
-use headwater_metadata::{Choice, NodeId, Placement};
+use headwater_metadata::NodeId;
+use headwater_metadata::decision::{Settings, Verdict};
+use headwater_metadata::testing::first_use;
 use headwater_policy::{
     Decision, Operation, Options, Ownership, Policies, RouteRequest, builtin, check, digest_of, native_route,
     shipped,
@@ -89,7 +90,7 @@ fn components_match_their_native_builds() {
     let workspace = Workspace::default();
     for name in workspace.policies().expect("policies") {
         let component = std::fs::read(workspace.component(&name)).expect("prebuilt");
-        let report = check(&component, 10).expect("accepted");
+        let report = check(&component, None, 10).expect("accepted");
         assert_eq!(report.description.name, name);
         let (version, interfaces) = match name.as_str() {
             "locality" | "pack" | "probe" | "rules" => {
@@ -109,7 +110,7 @@ fn components_match_their_native_builds() {
 fn c_policy_matches_the_native_rule() {
     let workspace = Workspace::default();
     let component = std::fs::read(workspace.component("least-ratio-c")).expect("prebuilt");
-    assert_eq!(check(&component, 100).expect("accepted").description.name, "least-ratio-c");
+    assert_eq!(check(&component, None, 100).expect("accepted").description.name, "least-ratio-c");
     decide_alike::<LeastRatio>(&component);
 }
 
@@ -119,9 +120,9 @@ fn built_in_policy_matches_the_fallback() {
     let mut numbers = Numbers(2);
     for _ in 0..inputs() {
         let (subject, candidates) = case(&mut numbers);
-        let fallback =
-            headwater_metadata::least_ratio::choose(&candidates).map_or(Choice::None, Choice::Node);
-        assert_eq!(policies.place(builtin().0, &subject, &candidates), fallback, "{candidates:?}");
+        let fallback = headwater_metadata::least_ratio::choose(&candidates)
+            .map_or(Verdict::NoPreference("".into()), |node| Verdict::Node(node, "".into()));
+        assert_eq!(first_use(&policies, builtin().0, &subject, &candidates), fallback, "{candidates:?}");
         let (here, operation, ownership) = route_case(&mut numbers);
         let routed = policies.route(RouteRequest::new(here, operation.0, ownership.0, None), |_| true);
         assert_eq!(

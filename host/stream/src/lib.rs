@@ -315,7 +315,7 @@ impl Streams {
     }
 
     /// Flushes and releases the stream. Does nothing if it is not open locally.
-    pub fn close(&self, stream: StreamId) -> BoxFuture<'_, Result<(), StreamError>> {
+    pub fn release(&self, stream: StreamId) -> BoxFuture<'_, Result<(), StreamError>> {
         Box::pin(self.inner.release(stream))
     }
 

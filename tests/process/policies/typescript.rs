@@ -124,7 +124,7 @@ fn debug_offline(project: &Path) -> Result<()> {
 /// What `policy check --nodes 30` and `policy test` do. In this process they share one compilation.
 fn check_offline(project: &Path) -> Result<()> {
     let component = fs::read(project.join("rooms.wasm"))?;
-    check(&component, 30)?;
+    check(&component, None, 30)?;
     let suite = Suite::parse(&fs::read_to_string(project.join("scenarios/basic.toml"))?)?;
     let outcomes = suite.run(&Loaded::new(&component)?.trial(&suite.config())?)?;
     ensure!(outcomes.len() == 5 && outcomes.iter().all(|outcome| outcome.passed()), "{outcomes:?}");

@@ -18,7 +18,7 @@ use headwater_node_api::policies::{
     AuditAction, AuditEntry, Policy, PolicyComponent, PolicyInputs, PolicyList, PushQuery, PushedPolicy,
     RemovedPolicy,
 };
-use headwater_policy::{CheckError, Checked, FuelBudget, MAX_COMPONENT_BYTES, Policies, Report};
+use headwater_policy::{CheckError, FuelBudget, MAX_COMPONENT_BYTES, Policies, Report};
 use http::StatusCode;
 use http::request::Parts;
 use std::cell::LazyCell;
@@ -206,7 +206,7 @@ pub async fn store(
         policy_settings::require_version(&*latest_view(state).await, V16, "a policy with a fuel budget")?;
     }
 
-    let Report { description, size, .. } = checked.report;
+    let Report { description, size, .. } = checked;
     let digest = headwater_policy::digest_of(&component);
     let built_in = headwater_policy::builtin().0;
     let view = state.metadata.view();
@@ -243,7 +243,7 @@ async fn validate(
     name: &str,
     component: &Bytes,
     trusted: bool,
-) -> Result<Checked, Problem> {
+) -> Result<Report, Problem> {
     if !trusted && let Err(error) = headwater_policy::all_is_metered(component) {
         return Err(reject(state, name, component, &error).await);
     }

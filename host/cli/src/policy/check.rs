@@ -7,7 +7,7 @@ use anyhow::Context;
 use headwater_env::Env;
 use headwater_metadata::decision::Config;
 use headwater_node_api::Exit;
-use headwater_policy::{Checked, FuelBudget, Trial, rules, shipped};
+use headwater_policy::{FuelBudget, Report, Trial, rules, shipped};
 use serde_json::json;
 
 /// Checks a component for a cluster of this many nodes.
@@ -18,16 +18,15 @@ pub fn run(
     env: &Env,
     as_json: bool,
 ) -> anyhow::Result<Exit> {
-    let (checked, cost) =
+    let (report, cost) =
         headwater_policy::check_with_cost(component, config, nodes, Some(console("")), &*env.clock)?;
-    let Checked { report, needs_request, headers, missing_config, .. } = checked;
+    let Report { description, needs_request, headers, missing_config, .. } = report;
     let total_fuel = report.place_fuel + cost.map_or(0, |cost| cost.load_fuel);
     let digest = headwater_policy::digest_of(component).to_string();
     let limits = headwater_policy::Limits::STANDARD;
     let budget = FuelBudget::of(component)?;
     let place_limit = budget.scale(limits.place_fuel(nodes.max(1) * 10));
     let route_limit = budget.scale(limits.route_fuel);
-    let description = report.description;
 
     let warnings = match config.filter(|_| is_rules(component)) {
         Some(config) => {

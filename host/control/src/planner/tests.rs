@@ -3,7 +3,7 @@
 use super::*;
 use headwater_metadata::decision::{PlaceRequest, Settings, Verdict};
 use headwater_metadata::testing::{Cluster, Native, session, slots, three};
-use headwater_metadata::{Choice, Entry, Needs, Outcome, Position, Rejection, Subject, sha256, version};
+use headwater_metadata::{Entry, Needs, Outcome, Position, Rejection, sha256, version};
 use std::sync::LazyLock;
 
 const COOLDOWN_MS: u64 = 300_000;
@@ -12,9 +12,6 @@ static NO_TRAFFIC: LazyLock<ClusterTraffic> = LazyLock::new(ClusterTraffic::defa
 struct Policy(fn(&PlaceRequest<'_>) -> Verdict);
 
 impl Placement for Policy {
-    fn place(&self, _: Digest, _: &Subject, _: &[Candidate]) -> Choice {
-        unreachable!("planners call `decide`")
-    }
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
         self.0(request)
     }

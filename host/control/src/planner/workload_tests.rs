@@ -3,9 +3,7 @@
 use super::*;
 use headwater_metadata::decision::{GroupRequest, Inputs, PlaceRequest, Settings, Traffic, Verdict};
 use headwater_metadata::testing::{self, Cluster, session};
-use headwater_metadata::{
-    AutoRebalance, Choice, Entry, Needs, Outcome, Position, Subject, least_ratio, sha256, version,
-};
+use headwater_metadata::{AutoRebalance, Entry, Needs, Outcome, Position, least_ratio, sha256, version};
 use headwater_policy_sdk::v3 as sdk;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,9 +17,6 @@ enum Policy {
 }
 
 impl Placement for Policy {
-    fn place(&self, _: Digest, _: &Subject, _: &[Candidate]) -> Choice {
-        unreachable!("planners call `decide`")
-    }
     fn inputs(&self, _: Digest, _: &headwater_metadata::decision::Config) -> Inputs {
         Inputs { traffic: *self == Policy::Locality, groups: *self == Policy::Rooms }
     }

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::rehearsal::sample;
-use headwater_metadata::decision::{Settings, Verdict};
+use headwater_metadata::decision::{PlaceRequest, Settings, Verdict};
 use headwater_metadata::testing::{Cluster, session};
-use headwater_metadata::{Candidate, Choice, Command, Digest, Entry, Subject, least_ratio, sha256, version};
+use headwater_metadata::{Command, Digest, Entry, least_ratio, sha256, version};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 const NODES: u64 = 30;
@@ -15,10 +15,6 @@ const STREAMS: u64 = 600;
 struct Counting(AtomicU64);
 
 impl Placement for Counting {
-    fn place(&self, _: Digest, _: &Subject, _: &[Candidate]) -> Choice {
-        unreachable!("a rehearsal calls `decide`")
-    }
-
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
         self.0.fetch_add(1, Relaxed);
         Verdict::Node(least_ratio::choose(request.candidates).unwrap(), "".into())

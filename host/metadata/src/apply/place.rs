@@ -75,7 +75,7 @@ impl Apply<'_> {
             }
             Some(node) => {
                 let chosen = Chosen { node, by, failed };
-                self.placement.placed_for(self.state, stream, self.by.node, &candidates, chosen, cause);
+                self.placement.placed(self.state, stream, self.by.node, &candidates, chosen, cause);
                 self.state.loads.modify(&node, |reported| reported.placed_since += 1);
                 if is_checked {
                     self.approve(id, node);

@@ -19,7 +19,7 @@ pub use settings::{Config, MAX_CONFIG, MAX_ROLLBACKS, OnFailure, Probation, Sett
 
 use crate::extension::extension;
 use crate::model::{Digest, NodeId};
-use crate::placement::{Candidate, Choice, Subject};
+use crate::placement::{Candidate, Subject};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -92,16 +92,6 @@ pub enum Verdict {
     Refuse(Arc<str>),
     /// The policy failed.
     Fault(Arc<str>),
-}
-
-impl From<Choice> for Verdict {
-    fn from(choice: Choice) -> Verdict {
-        match choice {
-            Choice::Node(node) => Verdict::Node(node, Arc::default()),
-            Choice::None => Verdict::NoPreference(Arc::default()),
-            Choice::Fault => Verdict::Fault(Arc::default()),
-        }
-    }
 }
 
 /// A verdict after validation and fallback.

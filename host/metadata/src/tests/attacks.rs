@@ -14,7 +14,7 @@ fn not_registered(by: RetiredBy, session: Session) -> Rejection {
 fn open_does_not_depend_on_placement() {
     let mut most = Cluster::of(3);
     let mut odd = Cluster::of(3);
-    odd.placement = Fake::choosing(Choice::Node(NodeId(3)));
+    odd.placement = Fake::choosing(Verdict::Node(NodeId(3), "".into()));
     let one = session(1, 100);
     let mut stream = StreamId(0);
     for cluster in [&mut most, &mut odd] {
@@ -412,7 +412,7 @@ fn damaged_stream_does_not_block_recovery() {
 fn reset_repairs_diverged_placement() {
     let mut left = Cluster::of(3);
     let mut right = Cluster::of(3);
-    right.placement = Fake::choosing(Choice::Node(NodeId(3)));
+    right.placement = Fake::choosing(Verdict::Node(NodeId(3), "".into()));
     let one = session(1, 100);
     let two = session(2, 100);
     for cluster in [&mut left, &mut right] {

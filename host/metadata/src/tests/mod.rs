@@ -46,7 +46,7 @@ type GroupOf = fn(&str) -> Option<Arc<str>>;
 /// A placement that returns a configured choice and records its calls.
 #[derive(Default)]
 pub(crate) struct Fake {
-    pub(crate) choice: Option<Choice>,
+    pub(crate) choice: Option<Verdict>,
     pub(crate) verdict: Option<fn(&PlaceRequest<'_>) -> Verdict>,
     pub(crate) group: Option<GroupOf>,
     pub(crate) calls: Mutex<Vec<(Digest, Subject, Vec<Candidate>)>>,
@@ -54,21 +54,19 @@ pub(crate) struct Fake {
 }
 
 impl Fake {
-    pub(crate) fn choosing(choice: Choice) -> Fake {
+    pub(crate) fn choosing(choice: Verdict) -> Fake {
         Fake { choice: Some(choice), ..Fake::default() }
     }
 }
 
 impl Placement for Fake {
-    fn place(&self, policy: Digest, subject: &Subject, candidates: &[Candidate]) -> Choice {
-        let mut calls = self.calls.lock().expect("not poisoned");
-        calls.push((policy, subject.clone(), candidates.to_vec()));
-        self.choice.unwrap_or(Choice::None)
-    }
-
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
-        let choice = self.place(request.policy, request.subject, request.candidates);
-        self.verdict.map_or(choice.into(), |verdict| verdict(request))
+        let mut calls = self.calls.lock().expect("not poisoned");
+        calls.push((request.policy, request.subject.clone(), request.candidates.to_vec()));
+        match self.verdict {
+            Some(verdict) => verdict(request),
+            None => self.choice.clone().unwrap_or(Verdict::NoPreference("".into())),
+        }
     }
 
     fn inputs(&self, _: Digest, _: &Config) -> Inputs {

@@ -17,7 +17,7 @@ fn activate(policy: Digest) -> Command {
 }
 
 /// A cluster of three nodes with an active policy that returns `choice`.
-fn with_policy(choice: Choice, needs: Needs) -> (Cluster, Digest) {
+fn with_policy(choice: Verdict, needs: Needs) -> (Cluster, Digest) {
     let mut cluster = Cluster::of(3);
     cluster.placement = Fake::choosing(choice);
     let one = session(1, 100);
@@ -190,12 +190,12 @@ fn rollbacks_walk_back_through_activations() {
 
 #[test]
 fn placement_reports_the_deciding_policy() {
-    let (mut cluster, digest) = with_policy(Choice::Node(NodeId(3)), Needs::default());
+    let (mut cluster, digest) = with_policy(Verdict::Node(NodeId(3), "".into()), Needs::default());
     let one = session(1, 100);
     let stream = cluster.create(one, "/s");
     let next = cluster.create(one, "/t");
     assert_eq!(applied(cluster.place(one, stream)), Answer::Placed { node: NodeId(3), by: digest });
-    cluster.placement = Fake::choosing(Choice::Node(NodeId(9)));
+    cluster.placement = Fake::choosing(Verdict::Node(NodeId(9), "".into()));
     let built_in = Answer::Placed { node: NodeId(1), by: Digest::BUILTIN };
     assert_eq!(applied(cluster.place(one, next)), built_in, "there is no node 9");
 }
@@ -203,7 +203,7 @@ fn placement_reports_the_deciding_policy() {
 /// Cases: WSM-02.
 #[test]
 fn failing_policy_is_suspended_and_probed() {
-    let (mut cluster, digest) = with_policy(Choice::Fault, Needs::default());
+    let (mut cluster, digest) = with_policy(Verdict::Fault("".into()), Needs::default());
     let one = session(1, 100);
     let calls = |cluster: &Cluster| cluster.placement.calls.lock().expect("not poisoned").len();
     let place = |cluster: &mut Cluster, count: usize| {
@@ -219,12 +219,12 @@ fn failing_policy_is_suspended_and_probed() {
     assert_eq!(place(&mut cluster, 48), 0, "suspended");
     cluster.state = snapshot::decode(&snapshot::encode(&cluster.state)).expect("a snapshot");
     assert_eq!(place(&mut cluster, 64), once, "probed once");
-    cluster.placement = Fake::choosing(Choice::Node(NodeId(3)));
+    cluster.placement = Fake::choosing(Verdict::Node(NodeId(3), "".into()));
     assert_eq!(place(&mut cluster, 1_000), 1_000 * once, "a success ends the suspension");
     assert_eq!(cluster.state.active_policy().failing, 0);
 
     // A new activation resets the failure score.
-    cluster.placement = Fake::choosing(Choice::Node(NodeId(9)));
+    cluster.placement = Fake::choosing(Verdict::Node(NodeId(9), "".into()));
     place(&mut cluster, 20);
     assert!(cluster.state.active_policy().is_suspended(), "choosing a non-candidate is a failure");
     applied(cluster.propose(one, activate(Digest::BUILTIN)));
@@ -244,13 +244,17 @@ fn place_and_delete(cluster: &mut Cluster, by: Session) {
 /// Cases: WSM-02.
 #[test]
 fn mostly_failing_policy_stays_suspended() {
-    let (mut cluster, _) = with_policy(Choice::Fault, Needs::default());
+    let (mut cluster, _) = with_policy(Verdict::Fault("".into()), Needs::default());
     let one = session(1, 100);
     let mut calls = 0;
     let mut failures = 0;
     for number in 0..2_000 {
         let fails = number % 4 != 0;
-        cluster.placement = Fake::choosing(if fails { Choice::Fault } else { Choice::Node(NodeId(3)) });
+        cluster.placement = Fake::choosing(if fails {
+            Verdict::Fault("".into())
+        } else {
+            Verdict::Node(NodeId(3), "".into())
+        });
         place_and_delete(&mut cluster, one);
         let was_called = !cluster.placement.calls.lock().expect("not poisoned").is_empty();
         calls += u32::from(was_called);
@@ -343,7 +347,7 @@ fn audit_trail_is_bounded() {
 
 #[test]
 fn policy_receives_candidates_in_id_order() {
-    let (mut cluster, digest) = with_policy(Choice::Node(NodeId(3)), Needs::default());
+    let (mut cluster, digest) = with_policy(Verdict::Node(NodeId(3), "".into()), Needs::default());
     let stream = cluster.create(session(2, 100), "/s");
     assert_eq!(placed(cluster.place(session(2, 100), stream)), Answer::Owner(NodeId(3)));
     let calls = cluster.placement.calls.lock().expect("not poisoned").clone();
@@ -357,7 +361,7 @@ fn policy_receives_candidates_in_id_order() {
 
 #[test]
 fn labels_are_passed_on_request() {
-    let (mut cluster, _) = with_policy(Choice::None, Needs { labels: true, load: false });
+    let (mut cluster, _) = with_policy(Verdict::NoPreference("".into()), Needs { labels: true, load: false });
     let stream = cluster.create(session(2, 100), "/s");
     placed(cluster.place(session(2, 100), stream));
     let calls = cluster.placement.calls.lock().expect("not poisoned").clone();
@@ -368,7 +372,8 @@ fn labels_are_passed_on_request() {
 
 #[test]
 fn load_is_passed_on_request() {
-    let (mut cluster, _) = with_policy(Choice::Node(NodeId(2)), Needs { labels: false, load: true });
+    let (mut cluster, _) =
+        with_policy(Verdict::Node(NodeId(2), "".into()), Needs { labels: false, load: true });
     let one = session(1, 100);
     let two = session(2, 100);
     let load = Load { appends: 7, bytes: 9, open: 1, memory: 5 };
@@ -412,19 +417,22 @@ fn new_node_is_a_candidate_after_reporting() {
 
 #[test]
 fn built_in_rule_is_the_fallback() {
-    for choice in [Choice::None, Choice::Fault, Choice::Node(NodeId(9))] {
-        let (mut cluster, _) = with_policy(choice, Needs::default());
+    for choice in
+        [Verdict::NoPreference("".into()), Verdict::Fault("".into()), Verdict::Node(NodeId(9), "".into())]
+    {
+        let (mut cluster, _) = with_policy(choice.clone(), Needs::default());
         let stream = cluster.create(session(1, 100), "/s");
         assert_eq!(placed(cluster.place(session(1, 100), stream)), Answer::Owner(NodeId(1)));
         let invalid = cluster.placement.invalid.lock().expect("not poisoned").clone();
-        let expected = if choice == Choice::Node(NodeId(9)) { vec![NodeId(9); 2] } else { vec![] };
+        let expected =
+            if choice == Verdict::Node(NodeId(9), "".into()) { vec![NodeId(9); 2] } else { vec![] };
         assert_eq!(invalid, expected, "reported once per call");
     }
 }
 
 #[test]
 fn policy_cannot_choose_a_draining_node() {
-    let (mut cluster, _) = with_policy(Choice::Node(NodeId(3)), Needs::default());
+    let (mut cluster, _) = with_policy(Verdict::Node(NodeId(3), "".into()), Needs::default());
     let one = session(1, 100);
     applied(cluster.set(one, 3, None, Some(true)));
     let stream = cluster.create(one, "/s");
@@ -433,7 +441,7 @@ fn policy_cannot_choose_a_draining_node() {
 
 #[test]
 fn policy_is_skipped_while_engines_differ() {
-    let (mut cluster, digest) = with_policy(Choice::Node(NodeId(3)), Needs::default());
+    let (mut cluster, digest) = with_policy(Verdict::Node(NodeId(3), "".into()), Needs::default());
     let one = session(1, 100);
     assert_eq!(cluster.state.common_engine(), Some(ENGINE));
     let other = NodeInfo { engine: Digest([8; 32]), ..info(2, 1) };
@@ -473,7 +481,7 @@ fn only_placements_run_the_policy() {
 
 #[test]
 fn reset_unplaces_all_but_open_streams() {
-    let (mut cluster, digest) = with_policy(Choice::Node(NodeId(3)), Needs::default());
+    let (mut cluster, digest) = with_policy(Verdict::Node(NodeId(3), "".into()), Needs::default());
     let one = session(1, 100);
     let placed = cluster.create(one, "/placed");
     applied(cluster.place(one, placed));

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::simulate::{Event, Setup, parse_nodes, simulate};
-use crate::{Loaded, check_configured};
+use crate::{Loaded, check};
 use headwater_metadata::decision::{MAX_CONFIG, PlaceRequest, Trigger, Verdict};
 use headwater_metadata::{Candidate, Placement, StreamId, Subject};
 
@@ -90,7 +90,7 @@ fn failure_messages_are_deterministic() {
 #[test]
 fn a_budget_multiplies_the_fuel_and_errors_state_it() {
     let failure = |component: &[u8], config: &str| {
-        check_configured(component, Some(&Config::new(config)), 1).unwrap_err().to_string()
+        check(component, Some(&Config::new(config)), 1).unwrap_err().to_string()
     };
     let error = failure(PROBE, "spin /");
     assert!(error.contains("`place` needs more than") && error.contains("(now 1, at most 64)"), "{error}");
@@ -117,7 +117,7 @@ fn planner_refuses_until_compiled() {
 
 #[test]
 fn check_runs_the_policy_with_its_configuration() {
-    let check = |component, config: &str| check_configured(component, Some(&Config::new(config)), 1);
+    let check = |component, config: &str| check(component, Some(&Config::new(config)), 1);
     let checked = check(PROBE, "header X-Tenant\nrefuse /").unwrap();
     assert!(checked.configurable && checked.needs_request);
     assert_eq!(checked.headers, ["x-tenant"]);

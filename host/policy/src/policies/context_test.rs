@@ -1,7 +1,7 @@
 //! The optional interface: traffic, groups and warnings.
 
 use super::*;
-use crate::{Loaded, check_configured};
+use crate::{Loaded, check};
 use headwater_metadata::decision::{
     self, Context, Group, GroupRequest, Inputs, NodeContext, Rates, Traffic, Trigger, Verdict,
 };
@@ -30,7 +30,7 @@ fn decide(config: &str, trigger: Trigger) -> (Option<u64>, String) {
         nodes: vec![NodeContext { id: NodeId(3), groups: 7, load: Some(rates), ..NodeContext::default() }],
     };
     let trial = Loaded::new(PROBE).unwrap().trial(&Config::new(config)).unwrap();
-    let decided = trial.decide_with(&subject, &candidates(), None, trigger, &context).unwrap();
+    let decided = trial.decide(&subject, &candidates(), None, trigger, &context).unwrap();
     (decided.node.map(|node| node.0), decided.reason.to_string())
 }
 
@@ -72,8 +72,7 @@ fn invalid_groups_are_logged_faults() {
 
 #[test]
 fn check_runs_the_optional_functions() {
-    let check =
-        |config| check_configured(PROBE, Some(&Config::new(config)), 1).map_err(|error| error.to_string());
+    let check = |config| check(PROBE, Some(&Config::new(config)), 1).map_err(|error| error.to_string());
     check("group /").unwrap();
     for (config, expected) in [
         ("group-as /ten", "naming the group of /tenant-0/: the group \"/ten\" is not"),

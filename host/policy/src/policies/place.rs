@@ -15,9 +15,7 @@ use crate::{context, placement, scenario};
 use bytes::Bytes;
 use headwater_env::{Backoff, count};
 use headwater_metadata::decision::{self, Config, GroupRequest, Inputs, PlaceRequest, Trigger, Verdict};
-use headwater_metadata::{
-    Candidate, Choice, Chosen, Digest, NodeId, Placement, State, Stream, StreamId, Subject,
-};
+use headwater_metadata::{Candidate, Chosen, Digest, NodeId, Placement, State, Stream, StreamId, Subject};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -264,35 +262,7 @@ fn summary(request: &PlaceRequest<'_>) -> String {
     format!("place {} ({trigger:?}{previous}, candidates {})", subject.name, nodes.join(","))
 }
 
-/// Implements `Placement::place`, which has neither a configuration nor refusals.
-fn first_use(
-    placement: &dyn Placement,
-    policy: Digest,
-    subject: &Subject,
-    candidates: &[Candidate],
-) -> Choice {
-    let config = &Config::default();
-    let trigger = Trigger::FirstUse;
-    match placement.decide(&PlaceRequest {
-        policy,
-        config,
-        subject,
-        candidates,
-        previous: None,
-        trigger,
-        context: None,
-    }) {
-        Verdict::Node(node, _) => Choice::Node(node),
-        Verdict::NoPreference(_) => Choice::None,
-        Verdict::Refuse(_) | Verdict::Fault(_) => Choice::Fault,
-    }
-}
-
 impl Placement for Policies {
-    fn place(&self, policy: Digest, subject: &Subject, candidates: &[Candidate]) -> Choice {
-        first_use(self, policy, subject, candidates)
-    }
-
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
         let policy = request.policy;
         count(&self.counters.placements);
@@ -355,17 +325,6 @@ impl Placement for Policies {
         proposer: NodeId,
         candidates: &[Candidate],
         chosen: Chosen,
-    ) {
-        self.placed_for(state, stream, proposer, candidates, chosen, decision::PlacementCause::Unknown);
-    }
-
-    fn placed_for(
-        &self,
-        state: &State,
-        stream: &Arc<Stream>,
-        proposer: NodeId,
-        candidates: &[Candidate],
-        chosen: Chosen,
         cause: decision::PlacementCause,
     ) {
         self.decisions.placed(stream, proposer, candidates, chosen);
@@ -394,10 +353,6 @@ impl Planner<'_> {
 }
 
 impl Placement for Planner<'_> {
-    fn place(&self, policy: Digest, subject: &Subject, candidates: &[Candidate]) -> Choice {
-        first_use(self, policy, subject, candidates)
-    }
-
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
         self.0.decide_for_plan(Purpose::DryRun, request)
     }
@@ -423,10 +378,6 @@ impl Placement for Planner<'_> {
 pub struct LivePlanner<'a>(pub &'a Policies);
 
 impl Placement for LivePlanner<'_> {
-    fn place(&self, policy: Digest, subject: &Subject, candidates: &[Candidate]) -> Choice {
-        first_use(self, policy, subject, candidates)
-    }
-
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
         self.0.decide_for_plan(Purpose::Live, request)
     }

@@ -8,6 +8,7 @@ use super::{Named, Simulated, Spread, Step};
 use crate::check::Description;
 use crate::history::{History, PlacementRecord};
 use crate::trial::{Node, ResourceError, Trial};
+use headwater_metadata::decision::{Context, Trigger};
 use headwater_metadata::{NodeId, StreamId, Subject};
 use std::collections::BTreeMap;
 
@@ -34,7 +35,8 @@ pub fn replay(policy: &Trial, history: &History) -> Result<Simulated, ResourceEr
             proposer_labels: policy.visible(&node(history, record.proposer, 1).labels),
         };
 
-        let placed = policy.place(&subject, &policy.candidates(&nodes))?;
+        let candidates = policy.candidates(&nodes);
+        let placed = policy.decide(&subject, &candidates, None, Trigger::FirstUse, &Context::default())?;
         let owner = placed.node.map(|node| node.0);
         if let Some(cause) = placed.fallback {
             *fallbacks.entry(cause.as_str()).or_default() += 1;

@@ -4,7 +4,7 @@ use super::Trial;
 use crate::engine::Limits;
 use crate::placement;
 use headwater_metadata::decision::{Config, GroupRequest, Inputs, PlaceRequest, Trigger, Verdict};
-use headwater_metadata::{Candidate, Choice, Digest, NodeId, Placement, Subject};
+use headwater_metadata::{Digest, NodeId, Placement};
 use std::sync::Arc;
 
 /// Runs a trial's policy and configuration, whichever the request names.
@@ -18,11 +18,6 @@ impl TrialPlacement<'_> {
 }
 
 impl Placement for TrialPlacement<'_> {
-    fn place(&self, _: Digest, subject: &Subject, candidates: &[Candidate]) -> Choice {
-        let placed = self.0.place(subject, candidates).ok();
-        placed.and_then(|placed| placed.node).map_or(Choice::Fault, Choice::Node)
-    }
-
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
         let result = placement::place(&self.0.placement, Limits::STANDARD, request.into());
         let verdict =

@@ -66,7 +66,7 @@ impl Trial {
         let Situation { subject, nodes, previous, trigger, .. } = *situation;
         let candidates = self.candidates(nodes);
         if candidates.is_empty() || !self.inputs().any() {
-            return Ok((self.decide(subject, &candidates, previous, trigger)?, None));
+            return Ok((self.decide(subject, &candidates, previous, trigger, &Context::default())?, None));
         }
         let prefix = match context::group(&self.placement, Limits::STANDARD, &subject.name) {
             Ok(prefix) => prefix,
@@ -74,7 +74,7 @@ impl Trial {
         };
         let mut context = self.context(situation, prefix.clone());
         adjust(&mut context);
-        Ok((self.decide_with(subject, &candidates, previous, trigger, &context)?, prefix))
+        Ok((self.decide(subject, &candidates, previous, trigger, &context)?, prefix))
     }
 
     fn context(&self, situation: &Situation<'_>, prefix: Option<Arc<str>>) -> Context {

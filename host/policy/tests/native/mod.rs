@@ -1,8 +1,9 @@
 //! Compares the decisions of a component with those of its native build, on random inputs.
 
 use bytes::Bytes;
-use headwater_metadata::decision::{Config, Settings, Trigger};
-use headwater_metadata::{Candidate, Choice, Load, NodeId, Placement, Reported, StreamId, Subject};
+use headwater_metadata::decision::{Config, Context, Settings, Trigger, Verdict};
+use headwater_metadata::testing::first_use;
+use headwater_metadata::{Candidate, Load, NodeId, Reported, StreamId, Subject};
 use headwater_policy::{Decision, Operation, Options, Ownership, Policies, RouteRequest, Trial, digest_of};
 use headwater_policy_sdk as sdk;
 use headwater_policy_sdk::{Policy, v3};
@@ -120,7 +121,7 @@ fn sdk_candidates(candidates: &[Candidate]) -> Vec<sdk::Candidate> {
         .collect()
 }
 
-fn native_place<P: Policy>(subject: &Subject, candidates: &[Candidate]) -> Choice {
+fn native_place<P: Policy>(subject: &Subject, candidates: &[Candidate]) -> Verdict {
     let subject = sdk::Subject {
         id: subject.id.0,
         name: subject.name.to_string(),
@@ -128,7 +129,8 @@ fn native_place<P: Policy>(subject: &Subject, candidates: &[Candidate]) -> Choic
         proposer: subject.proposer.0,
         proposer_labels: sdk_labels(&subject.proposer_labels),
     };
-    P::place(&subject, &sdk_candidates(candidates)).map_or(Choice::None, |node| Choice::Node(NodeId(node)))
+    P::place(&subject, &sdk_candidates(candidates))
+        .map_or(Verdict::NoPreference("".into()), |node| Verdict::Node(NodeId(node), "".into()))
 }
 
 pub fn route_case(
@@ -168,7 +170,7 @@ pub fn decide_alike<P: Policy>(component: &[u8]) {
     for _ in 0..inputs() {
         let (subject, candidates) = case(&mut numbers);
         let native = native_place::<P>(&subject, &candidates);
-        assert_eq!(policies.place(digest, &subject, &candidates), native, "{subject:?} {candidates:?}");
+        assert_eq!(first_use(&policies, digest, &subject, &candidates), native, "{subject:?} {candidates:?}");
 
         let (here, operation, ownership) = route_case(&mut numbers);
         let native = match P::route(here.0, operation.1, ownership.1) {
@@ -215,7 +217,9 @@ fn place_alike<P: v3::Policy>(component: &[u8], config: &str) {
         }
 
         let previous = numbers.count().checked_sub(1);
-        let decided = trial.decide(&subject, &candidates, previous.map(NodeId), trigger).expect("runs");
+        let decided = trial
+            .decide(&subject, &candidates, previous.map(NodeId), trigger, &Context::default())
+            .expect("runs");
         let choice = match (decided.fallback, decided.node) {
             (Some(_), _) => v3::Choice::NoPreference,
             (None, Some(node)) => v3::Choice::Node(node.0),

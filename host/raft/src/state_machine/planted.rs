@@ -5,9 +5,7 @@
 
 use bytes::Bytes;
 use headwater_metadata::decision::{Config, GroupRequest, Inputs, PlaceRequest, Verdict};
-use headwater_metadata::{
-    Batch, Candidate, Choice, Command, Digest, Entry, NodeId, Placement, Subject, least_ratio,
-};
+use headwater_metadata::{Batch, Candidate, Command, Digest, Entry, NodeId, Placement, least_ratio};
 use std::sync::Arc;
 
 /// The substitute input to apply, if a fail point is set.
@@ -43,24 +41,17 @@ fn without_creates(batch: &Batch) -> Batch {
 struct Contrary(Arc<dyn Placement>);
 
 /// A candidate other than the policy's choice, or than the native rule's if the policy made none.
-fn other_candidate(chosen: Option<NodeId>, candidates: &[Candidate]) -> Choice {
+fn other_candidate(chosen: Option<NodeId>, candidates: &[Candidate]) -> Verdict {
     let right = chosen.or_else(|| least_ratio::choose(candidates));
     let wrong = candidates.iter().find(|candidate| Some(candidate.id) != right);
-    wrong.map_or(Choice::None, |candidate| Choice::Node(candidate.id))
+    wrong.map_or(Verdict::NoPreference("".into()), |candidate| Verdict::Node(candidate.id, "".into()))
 }
 
 impl Placement for Contrary {
-    fn place(&self, policy: Digest, subject: &Subject, candidates: &[Candidate]) -> Choice {
-        match self.0.place(policy, subject, candidates) {
-            Choice::Node(node) => other_candidate(Some(node), candidates),
-            Choice::None | Choice::Fault => other_candidate(None, candidates),
-        }
-    }
-
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
         match self.0.decide(request) {
-            Verdict::Node(node, _) => other_candidate(Some(node), request.candidates).into(),
-            _ => other_candidate(None, request.candidates).into(),
+            Verdict::Node(node, _) => other_candidate(Some(node), request.candidates),
+            _ => other_candidate(None, request.candidates),
         }
     }
 

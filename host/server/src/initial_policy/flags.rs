@@ -103,7 +103,7 @@ impl PolicyFlags {
             Some(config) => format!("{} with {}", file.display(), config.display()),
             None => file.display().to_string(),
         })?;
-        let description = checked.report.description;
+        let description = checked.description;
         let digest = headwater_policy::digest_of(&component);
         let name = self.initial_policy_name.as_deref().unwrap_or(&description.name);
         check_policy_name(name).map_err(|error| anyhow!("{error}; set --initial-policy-name"))?;

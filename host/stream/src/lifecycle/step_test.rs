@@ -1,14 +1,15 @@
 //! Tests of the next step for each ownership state.
 
 use super::*;
+use headwater_metadata::decision::{PlaceRequest, Verdict};
 use headwater_metadata::*;
 use std::collections::BTreeMap;
 
 struct Rule;
 
 impl Placement for Rule {
-    fn place(&self, _: Digest, _: &Subject, _: &[Candidate]) -> Choice {
-        Choice::None
+    fn decide(&self, _: &PlaceRequest<'_>) -> Verdict {
+        Verdict::NoPreference("".into())
     }
     fn not_a_candidate(&self, _: Digest, _: NodeId) {}
     fn engine(&self) -> Digest {

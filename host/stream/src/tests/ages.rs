@@ -44,7 +44,7 @@ async fn compaction_preserves_age() {
         let id = p.new_stream("/s", "").await;
         set_age(&p, id, age);
         let times = write(&cluster, &p, id, age / 4, 4).await;
-        p.streams.close(id).await.unwrap();
+        p.streams.release(id).await.unwrap();
         assert_timely(&cluster, id, &times);
         let runs = cluster.view().stream(id).unwrap().runs.len();
         assert!(runs <= max_runs, "age {age}: {runs} runs");
@@ -81,7 +81,7 @@ async fn a_late_commit_preserves_age() {
     let id = p.new_stream("/s", "").await;
     set_age(&p, id, 120);
     let times = write(&cluster, &p, id, 50, 2).await;
-    p.streams.close(id).await.unwrap();
+    p.streams.release(id).await.unwrap();
     assert_timely(&cluster, id, &times);
     assert_eq!(p.all(id).await, "x".repeat(50));
 }

@@ -56,12 +56,12 @@ async fn read_on_any_node_prevents_expiry() {
         super::pause(Duration::from_secs(6)).await;
         assert_eq!(one.all(info.id).await, "x");
         if round % 3 == 0 {
-            one.streams.close(info.id).await.expect("closes");
+            one.streams.release(info.id).await.expect("closes");
         }
         two.streams.sweep().await.expect("looks");
         assert!(cluster.view().stream(info.id).is_some(), "round {round}");
     }
-    one.streams.close(info.id).await.expect("closes");
+    one.streams.release(info.id).await.expect("closes");
     // The TTL plus the clock skew allowance.
     super::pause(Duration::from_secs(16)).await;
     two.streams.sweep().await.expect("looks");
@@ -108,7 +108,7 @@ async fn uncertain_release_blocks_appends_and_tail_claims() {
     one.log.lose_answers.store(i64::MAX, Ordering::SeqCst);
     let closing = tokio::spawn({
         let streams = one.streams.clone();
-        async move { streams.close(id).await }
+        async move { streams.release(id).await }
     });
     while cluster.view().stream(id).expect("it").ownership != Ownership::Closed(NodeId(1)) {
         super::pause(Duration::from_millis(1)).await;
@@ -218,7 +218,7 @@ async fn unreadable_checkpoint_blocks_no_other_stream() {
     let b = one.new_stream("/b", "").await;
     for id in [a, b] {
         one.streams.append(id, producer(0), &|| {}).await.expect("taken");
-        one.streams.close(id).await.expect("closed");
+        one.streams.release(id).await.expect("closed");
     }
     for id in [a, b] {
         one.streams.append(id, producer(1), &|| {}).await.expect("taken");

@@ -34,7 +34,7 @@ async fn work(p: &Process, client: &Mutex<Client>) {
         for pause in [15, 40] {
             super::pause(Duration::from_millis(pause)).await;
             if let Some(a) = a {
-                let _ = p.streams.close(a).await;
+                let _ = p.streams.release(a).await;
             }
         }
     };

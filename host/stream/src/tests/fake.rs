@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures_util::stream::{BoxStream, StreamExt};
 use headwater_env::BoxFuture;
 use headwater_env::sim::{Offsets, World};
+use headwater_metadata::decision::{PlaceRequest, Verdict};
 use headwater_metadata::*;
 pub use headwater_node_protocol::limits::READ;
 use headwater_raft::{ProposeError, Unavailable};
@@ -43,8 +44,8 @@ pub struct Process {
 struct Builtin;
 
 impl Placement for Builtin {
-    fn place(&self, _: Digest, _: &Subject, _: &[Candidate]) -> Choice {
-        Choice::None
+    fn decide(&self, _: &PlaceRequest<'_>) -> Verdict {
+        Verdict::NoPreference("".into())
     }
     fn not_a_candidate(&self, _: Digest, _: NodeId) {}
     fn engine(&self) -> Digest {

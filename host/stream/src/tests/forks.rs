@@ -49,7 +49,7 @@ async fn fork_chain_inherits_bytes_and_offsets_on_every_node() {
     // Below its source's fork point, so all data comes from the source's source.
     let third = new(&p, forked("/3", "/2", ReadFrom::At(Position(1)))).await;
     for id in [root, first.id, second.id, third.id] {
-        p.streams.close(id).await.expect("closes");
+        p.streams.release(id).await.expect("closes");
     }
 
     let two = cluster.start(2, 100, settings(), Crash::never());
@@ -155,7 +155,7 @@ async fn creation_of_a_trimmed_empty_fork_is_idempotent() {
     p.new_stream("/s", "12345").await;
     let fork = new(&p, forked("/f", "/s", ReadFrom::Start)).await;
     p.put(fork.id, "abc").await;
-    p.streams.close(fork.id).await.expect("closes");
+    p.streams.release(fork.id).await.expect("closes");
     let trimmed = p.log.now(Command::Trim { stream: fork.id, start: Position(2) });
     assert!(matches!(trimmed, Outcome::Applied(_)), "{trimmed:?}");
     let again = p.create(forked("/f", "/s", ReadFrom::Start)).await;
@@ -186,7 +186,7 @@ async fn creation_of_a_trimmed_fork_is_idempotent() {
             let kind = fork.content_type.clone();
             let more = Append { content_type: Some(kind.to_string()), ..text("4,") };
             p.streams.append(fork.id, more, &|| {}).await.expect("taken");
-            p.streams.close(fork.id).await.expect("closes");
+            p.streams.release(fork.id).await.expect("closes");
 
             let refuses = async |what: &str| {
                 let other = refused(&p, past(&name, source, from, 1)).await;

@@ -176,7 +176,7 @@ impl Simulation {
             2..=3 => self.trim(index),
             4..=6 => self.fork(index).await,
             7..=9 => self.restart().await,
-            10..=12 => self.process.streams.close(self.models[index].id).await.unwrap(),
+            10..=12 => self.process.streams.release(self.models[index].id).await.unwrap(),
             13..=22 => pause(Duration::from_millis(self.below(4_000) as u64)).await,
             _ => self.append(index, false).await,
         }

@@ -167,7 +167,7 @@ async fn final_bytes_precede_closure() {
     assert_eq!(reader.await.expect("no panic"), "firstlast");
     let closed = Err(StreamError::Closed { tail: Position(9) });
     assert_eq!(p.streams.append(id, text("more"), &|| {}).await, closed);
-    p.streams.close(id).await.expect("released");
+    p.streams.release(id).await.expect("released");
     assert_eq!(
         p.streams.append(id, text("more"), &|| {}).await,
         closed,
@@ -256,7 +256,7 @@ async fn streams_expire() {
     assert!(cluster.view().stream(id).is_none(), "and is deleted");
     let Ok(Created::New(info)) = p.streams.create(ttl.clone()).await else { panic!() };
     let again = info.id;
-    p.streams.close(again).await.expect("closed");
+    p.streams.release(again).await.expect("closed");
     super::pause(Duration::from_secs(11)).await;
     let other = Create { content_type: "text/html".into(), ..create("/ttl", "") };
     assert!(matches!(p.streams.create(other).await, Ok(Created::New(_))), "an expired name is free");
@@ -325,7 +325,7 @@ async fn live_read_counts_as_use_across_a_move() {
     let wait = Duration::from_secs(60);
     let reads = tokio::spawn(async move { streams.follow(info.id, Position(1), READ, wait).await });
     super::pause(Duration::from_secs(10)).await;
-    p.streams.close(info.id).await.expect("closes");
+    p.streams.release(info.id).await.expect("closes");
     p.put(info.id, "y").await;
     assert!(!reads.await.expect("it reads").expect("alive").is_empty());
 }
@@ -337,7 +337,7 @@ async fn relocated_checkpoint_is_followed() {
     let id = p.new_stream("/a", "").await;
     let producer = || Append { producer: Some(Producer { id: "p".into(), epoch: 0, seq: 0 }), ..text("x") };
     p.streams.append(id, producer(), &|| {}).await.expect("new");
-    p.streams.close(id).await.expect("closes");
+    p.streams.release(id).await.expect("closes");
     let view = cluster.view();
     let stream = view.stream(id).expect("it");
     let from = stream.checkpoint.expect("it has one");
@@ -379,7 +379,7 @@ async fn small_runs_are_merged() {
     let view = cluster.view();
     let stream = view.stream(id).expect("it");
     assert!(stream.runs.len() < 20, "{}", stream.runs.len());
-    p.streams.close(id).await.expect("closes");
+    p.streams.release(id).await.expect("closes");
     assert_eq!(p.all(id).await, expected);
     assert!(view.unlinked().count() > 50, "merged runs can be collected");
 }
@@ -570,7 +570,7 @@ async fn lost_responses_change_nothing() {
         p.log.lose_answers.store(0, Ordering::SeqCst);
         p.put(id, "x").await;
         p.log.lose_answers.store(3, Ordering::SeqCst);
-        p.streams.close(id).await.expect("closes");
+        p.streams.release(id).await.expect("closes");
         assert_eq!(ownership(&cluster, id), Ownership::Closed(NodeId(1)), "round {round}");
         assert_eq!(p.streams.open_count(), 0);
     }

@@ -37,11 +37,11 @@ async fn non_owner_names_the_owner() {
     assert_eq!(two.streams.info(id).await.err(), moved);
     assert_eq!(two.streams.read(id, ReadFrom::Start, READ).await.err(), moved);
     assert_eq!(two.streams.delete(id, None).await.err(), moved);
-    one.streams.close(id).await.expect("closes");
+    one.streams.release(id).await.expect("closes");
     assert_eq!(two.all(id).await, "x", "any node reads a released stream");
     assert_eq!(two.streams.append(id, text("y"), &|| {}).await.err(), moved, "and places it again");
     one.streams.open(id).await.expect("opens");
-    one.streams.close(id).await.expect("closes");
+    one.streams.release(id).await.expect("closes");
     two.set_slots(1, 0);
     assert_eq!(two.put(id, "y").await, Position(2), "the only candidate revives it");
     assert_eq!(one.streams.append(id, text("z"), &|| {}).await.err(), Some(StreamError::Moved(NodeId(2))));
@@ -62,7 +62,7 @@ async fn a_pending_transfer_goes_to_the_target() {
         async move { streams.append(id, text("y"), &|| {}).await }
     });
     super::pause(Duration::from_secs(1)).await;
-    one.streams.close(id).await.expect("closes");
+    one.streams.release(id).await.expect("closes");
     assert_eq!(waiting.await.expect("no panic").expect("taken").tail, Position(2));
     assert_eq!(one.streams.append(id, text("z"), &|| {}).await.err(), Some(StreamError::Moved(NodeId(2))));
     assert_eq!(two.all(id).await, "xy");
@@ -309,7 +309,7 @@ async fn recovery_uploads_before_reading_all_streams() {
     let a = one.new_stream("/a", "").await;
     let b = one.new_stream("/b", "").await;
     one.streams.append(b, with("1".into()), &|| {}).await.expect("taken");
-    one.streams.close(b).await.expect("closed");
+    one.streams.release(b).await.expect("closed");
     one.streams.append(b, with("2".into()), &|| {}).await.expect("taken");
     one.streams.open(a).await.expect("opens");
     // So nothing more is committed.
@@ -338,7 +338,7 @@ async fn recovery_reads_checkpoints_concurrently() {
     for n in 0..60 {
         let id = one.new_stream(&format!("/{n}"), "").await;
         one.streams.append(id, with("1"), &|| {}).await.expect("taken");
-        one.streams.close(id).await.expect("closed");
+        one.streams.release(id).await.expect("closed");
         ids.push(id);
     }
     for id in ids {
@@ -495,7 +495,7 @@ async fn a_live_reader_waits_until_a_lost_checkpoint_is_accepted() {
     let p = cluster.start(1, 100, settings(), Crash::never());
     let a = p.new_stream("/a", "").await;
     p.streams.append(a, Append { seq: Some("5".into()), ..text("a0") }, &|| {}).await.expect("taken");
-    p.streams.close(a).await.expect("closed");
+    p.streams.release(a).await.expect("closed");
     let checkpoint = cluster.view().stream(a).expect("it").checkpoint.expect("of its writers");
     cluster.damage_at(layout::data(checkpoint.object).as_ref(), Some(checkpoint.offset)).await;
     let wait = Duration::from_secs(15);
@@ -631,7 +631,7 @@ async fn transient_checkpoint_read_error_is_not_loss() {
     let id = one.new_stream("/a", "").await;
     let with = |seq: &str| Append { seq: Some(seq.into()), ..text("x") };
     one.streams.append(id, with("5"), &|| {}).await.expect("taken");
-    one.streams.close(id).await.expect("closed");
+    one.streams.release(id).await.expect("closed");
     let checkpoint = cluster.view().stream(id).expect("it").checkpoint.expect("of its writers");
     // Doing it twice restores the object.
     let change = || async {
@@ -660,7 +660,7 @@ async fn transient_recovery_read_error_is_not_loss() {
         let producer =
             |id: &str, seq| Append { producer: Some(Producer { id: id.into(), epoch: 3, seq }), ..text(id) };
         one.streams.append(id, producer("p", 0), &|| {}).await.expect("taken");
-        one.streams.close(id).await.expect("closed");
+        one.streams.release(id).await.expect("closed");
         one.streams.append(id, producer("q", 0), &|| {}).await.expect("taken");
         one.crash.now();
 
@@ -702,7 +702,7 @@ async fn stream_with_an_unreadable_checkpoint_is_released() {
     let id = one.new_stream("/a", "").await;
     let with = |seq: &str| Append { seq: Some(seq.into()), ..text("x") };
     one.streams.append(id, with("5"), &|| {}).await.expect("taken");
-    one.streams.close(id).await.expect("closed");
+    one.streams.release(id).await.expect("closed");
     let stream = || cluster.view().stream(id).expect("it").clone();
     let checkpoint = stream().checkpoint.expect("of its writers");
     *one.crash.unreadable.lock() = Some(layout::data(checkpoint.object));
@@ -727,7 +727,7 @@ async fn unreadable_checkpoint_does_not_reopen_on_every_request() {
     let one = cluster.start(1, 100, settings(), Crash::never());
     let id = one.new_stream("/a", "").await;
     one.streams.append(id, Append { seq: Some("5".into()), ..text("x") }, &|| {}).await.expect("taken");
-    one.streams.close(id).await.expect("closed");
+    one.streams.release(id).await.expect("closed");
     let checkpoint = cluster.view().stream(id).expect("it").checkpoint.expect("of its writers");
     *one.crash.unreadable.lock() = Some(layout::data(checkpoint.object));
     let before = cluster.view().index();
@@ -758,7 +758,7 @@ async fn stream_with_a_lost_checkpoint_is_read_moved_and_deleted() {
             .append(id, Append { seq: Some("5".into()), ..text(&bytes) }, &|| {})
             .await
             .expect("taken");
-        one.streams.close(id).await.expect("closed");
+        one.streams.release(id).await.expect("closed");
         let stream = cluster.view().stream(id).expect("it").clone();
         let checkpoint = stream.checkpoint.expect("of its writers");
         cluster.damage_at(layout::data(checkpoint.object).as_ref(), Some(checkpoint.offset)).await;

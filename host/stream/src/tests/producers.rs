@@ -51,7 +51,7 @@ async fn a_commit_stores_only_the_new_producers_and_all_stay_known() {
     one.streams.delete(bulk, None).await.unwrap();
     one.streams.relocate(&mut Default::default()).await;
     assert_eq!(one.streams.counters().relocated, 2);
-    one.streams.close(id).await.unwrap();
+    one.streams.release(id).await.unwrap();
     commit(&one, id, 951..952).await;
     assert_eq!(checkpoint_sizes(&cluster, id)[..2], sizes[..2]);
     assert_known(&one, id, 952).await;

@@ -4,6 +4,7 @@ use super::super::*;
 use super::fake::{READ, bytes_of, create, text};
 use headwater_env::BoxFuture;
 use headwater_env::sim::World;
+use headwater_metadata::decision::{PlaceRequest, Verdict};
 use headwater_metadata::*;
 use headwater_node_transport::{self as transport, Transport};
 use headwater_raft::{Callbacks, DataDir, Metadata};
@@ -15,8 +16,8 @@ use std::path::Path;
 struct Builtin;
 
 impl Placement for Builtin {
-    fn place(&self, _: Digest, _: &Subject, _: &[Candidate]) -> Choice {
-        Choice::None
+    fn decide(&self, _: &PlaceRequest<'_>) -> Verdict {
+        Verdict::NoPreference("".into())
     }
     fn not_a_candidate(&self, _: Digest, _: NodeId) {}
     fn engine(&self) -> Digest {
@@ -98,7 +99,7 @@ async fn streams_work_on_a_real_raft_log() {
     for i in 0..20 {
         node.streams.append(info.id, text(&format!("<{i}>")), &|| {}).await.expect("taken");
     }
-    node.streams.close(info.id).await.expect("closes");
+    node.streams.release(info.id).await.expect("closes");
     let view = node.metadata.view();
     let ownership = view.stream(info.id).expect("it").ownership;
     assert_eq!(ownership, Ownership::Closed(node.session.node));

@@ -47,7 +47,7 @@ async fn times_survive_commits_compaction_and_forks() {
     assert!(first_run(&cluster, id).end > Position(50), "the fork point is inside a merged run");
     assert_found(&p, id, &times).await;
     assert_found(&p, fork, &fork_times).await;
-    p.streams.close(id).await.unwrap();
+    p.streams.release(id).await.unwrap();
     assert_found(&p, id, &times).await;
 }
 
@@ -72,7 +72,7 @@ async fn times_survive_relocation() {
     let bulk = p.new_stream("/bulk", "").await;
     let times = write(&cluster, &p, id, 20).await;
     p.put(bulk, &"x".repeat(1 << 20)).await;
-    p.streams.close(id).await.unwrap();
+    p.streams.release(id).await.unwrap();
     p.streams.delete(bulk, None).await.unwrap();
     p.streams.relocate(&mut Default::default()).await;
     assert_eq!(p.streams.counters().relocated, 1);
@@ -85,7 +85,7 @@ async fn a_run_without_readable_times_is_returned_whole() {
         let p = cluster.start(1, 100, settings(), Crash::never());
         let id = p.new_stream("/s", "").await;
         let times = write(&cluster, &p, id, 20).await;
-        p.streams.close(id).await.unwrap();
+        p.streams.release(id).await.unwrap();
         if is_damaged {
             cluster.damage(layout::data(first_run(&cluster, id).object).as_ref()).await;
         }

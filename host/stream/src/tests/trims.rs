@@ -12,7 +12,7 @@ async fn fork_reads_data_trimmed_from_its_source() {
     let place = p.put(source, "one").await;
     let fork = p.new_fork("/f", "/s").await;
     p.put(source, "two").await;
-    p.streams.close(source).await.expect("closes");
+    p.streams.release(source).await.expect("closes");
     let trim = Command::Trim { stream: source, start: Position(6) };
     assert!(matches!(p.log.now(trim), Outcome::Applied(_)));
     assert_eq!((p.all(source).await, p.all(fork).await), (String::new(), "one".to_owned()));
@@ -35,7 +35,7 @@ async fn retention_applies_on_any_owner() {
     assert_eq!((p.all(info.id).await.as_str(), p.streams.counters().trims), ("new", 1));
     assert_eq!(p.streams.trim_overdue().await, Ok(0));
     // The next round begins at the first stream again.
-    p.streams.close(info.id).await.expect("closes");
+    p.streams.release(info.id).await.expect("closes");
     super::pause(Duration::from_secs(62)).await;
     assert_eq!(p.streams.trim_overdue().await, Ok(1));
     assert_eq!(p.all(info.id).await, "");

@@ -122,7 +122,7 @@ fn an_append_to_a_released_stream_waits_until_the_open_is_archived() {
         };
         let owner = cluster.parts(cluster.open_stream("/a").await?);
         let id = owner.metadata.view().stream_by_name("/a").context("no stream")?.id;
-        owner.streams.load_full().context("not serving")?.close(id).await?;
+        owner.streams.load_full().context("not serving")?.release(id).await?;
         cluster.block_archive();
         expect_withheld([append(1)], None).await?;
         expect_withheld(NODES.map(append), None).await.context("retries")?;

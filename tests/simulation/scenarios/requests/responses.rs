@@ -83,7 +83,7 @@ fn requests_meet_their_deadline_during_outages() {
             let streams = cluster.parts(owner).streams.load_full().expect("no session");
             let closed =
                 cluster.parts(owner).metadata.view().stream_by_name("/closed").expect("no stream").id;
-            streams.close(closed).await.expect("release failed");
+            streams.release(closed).await.expect("release failed");
             if !quorum {
                 cut_all(&cluster);
             }

@@ -58,7 +58,7 @@ async fn background_rate(count: u32, rounds: u32, record_bytes: usize) -> f64 {
     for (n, path) in (0..).zip(&paths).step_by(paths.len() / 10) {
         // The owner would respond from memory.
         let id = view.stream_by_name(path).unwrap().id;
-        streams(cluster.owner(1, path).unwrap()).close(id).await.unwrap();
+        streams(cluster.owner(1, path).unwrap()).release(id).await.unwrap();
         let records: String = (0..rounds).map(|round| record(n, round)).collect();
         assert_eq!(cluster.read(1, path).await, format!("first{records}"));
     }

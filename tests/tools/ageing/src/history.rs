@@ -2,6 +2,7 @@
 
 use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
+use headwater_metadata::decision::{PlaceRequest, Verdict};
 use headwater_metadata::erasure::{Checked, ErasureCommand};
 use headwater_metadata::*;
 use headwater_store::Store;
@@ -24,8 +25,8 @@ const MAX_PENDING_ROWS: usize = 200_000;
 struct Native;
 
 impl Placement for Native {
-    fn place(&self, _: Digest, _: &Subject, _: &[Candidate]) -> Choice {
-        Choice::None
+    fn decide(&self, _: &PlaceRequest<'_>) -> Verdict {
+        Verdict::NoPreference("".into())
     }
 
     fn not_a_candidate(&self, _: Digest, _: NodeId) {}

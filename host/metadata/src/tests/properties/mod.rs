@@ -482,20 +482,15 @@ fn ack_of_deleted_stream_leaves_no_cursor() {
 struct Erratic(std::sync::atomic::AtomicU64);
 
 impl Placement for Erratic {
-    fn place(&self, _: Digest, _: &Subject, candidates: &[Candidate]) -> Choice {
-        let n = self.0.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        match n % 5 {
-            4 => Choice::Fault,
-            3 => Choice::Node(NodeId(77)),
-            _ => Choice::Node(candidates[n as usize % candidates.len()].id),
-        }
-    }
-
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
-        let choice = self.place(request.policy, request.subject, request.candidates);
-        match self.0.load(std::sync::atomic::Ordering::Relaxed) % 3 {
-            1 => Verdict::Refuse("odd".into()),
-            _ => choice.into(),
+        let n = self.0.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        if n.is_multiple_of(3) {
+            return Verdict::Refuse("odd".into());
+        }
+        match n % 5 {
+            4 => Verdict::Fault("".into()),
+            3 => Verdict::Node(NodeId(77), "".into()),
+            _ => Verdict::Node(request.candidates[n as usize % request.candidates.len()].id, "".into()),
         }
     }
 
