@@ -69,7 +69,6 @@ impl AdminState {
 
 impl Admin {
     /// A handle for the client listener, which works while [`Admin::serve`] runs. There is none without a token.
-    #[doc(hidden)]
     pub fn public(&self) -> Option<PublicAdmin> {
         self.state.token.is_some().then(|| PublicAdmin::new(&self.service))
     }

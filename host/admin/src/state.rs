@@ -17,7 +17,7 @@ use headwater_node_subscriptions::Subscriptions;
 use headwater_node_tls::Certificate;
 use headwater_policy::Policies;
 use headwater_raft::Metadata;
-use headwater_store::internal::Stores;
+use headwater_store::Stores;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;

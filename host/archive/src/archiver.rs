@@ -8,7 +8,7 @@ use crate::{Archive, ArchiveError, Scrub, prune, recent, rival};
 use futures_util::future::join;
 use headwater_env::{Backoff, BoxFuture, boxed};
 use headwater_raft::{BoxError, Metadata};
-use headwater_store::internal::{IdObject, Pacer};
+use headwater_store::{IdObject, Pacer};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -11,7 +11,7 @@ use futures_util::future::{join, join_all, try_join};
 use headwater_metadata::Command;
 use headwater_metadata::version::V15;
 use headwater_raft::BoxError;
-use headwater_store::internal::IdObject;
+use headwater_store::IdObject;
 use object_store::path::Path;
 use std::fmt;
 use std::ops::Range;

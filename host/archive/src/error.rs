@@ -1,6 +1,6 @@
 //! Errors of the archive.
 
-use headwater_raft::internal::FetchError;
+use headwater_raft::FetchError;
 use headwater_store::StoreError;
 use object_store::path::Path;
 

@@ -8,8 +8,7 @@ use crate::objects::{LOG, SNAPSHOTS};
 use futures_util::future::{try_join, try_join_all};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use headwater_raft::ClusterId;
-use headwater_store::internal::resembles_id;
-use headwater_store::{Generation, Store, StoreError, layout};
+use headwater_store::{Generation, Store, StoreError, layout, resembles_id};
 use object_store::path::Path;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,8 +6,7 @@ use headwater_metadata::storage::Sink;
 use headwater_metadata::{LogPoint, State};
 use headwater_node_engine::Engine;
 use headwater_raft::ClusterId;
-use headwater_store::internal::Listing;
-use headwater_store::{Store, layout};
+use headwater_store::{Listing, Store, layout};
 use object_store::path::Path;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -36,7 +35,6 @@ impl Archive {
     }
 
     /// Keeps the states that it reads in `directory`, instead of the system's directory for temporary files.
-    #[doc(hidden)]
     pub fn with_scratch(self, directory: PathBuf) -> Archive {
         Archive { scratch: Some(directory), ..self }
     }

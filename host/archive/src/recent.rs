@@ -10,7 +10,7 @@ use headwater_env::{BoxFuture, fail_point};
 use headwater_metadata::State;
 use headwater_metadata::version::V20;
 use headwater_raft::{Metadata, RecentSource};
-use headwater_store::internal::is_wal_idle;
+use headwater_store::is_wal_idle;
 use headwater_store::wal::{Wal, WalError};
 use std::time::Duration;
 

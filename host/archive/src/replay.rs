@@ -58,7 +58,6 @@ impl Archive {
     }
 
     /// Like [`Archive::load`], but into an empty sink, and so without retries.
-    #[doc(hidden)]
     pub async fn load_into(&self, sink: Arc<dyn Sink>) -> Result<Loaded, ArchiveError> {
         self.load_from(self.list(SNAPSHOTS).await?.pop(), sink).await
     }

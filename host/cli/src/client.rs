@@ -55,7 +55,7 @@ pub struct AdminArgs {
     pub json: bool,
 }
 
-/// The flags of every admin command. [`AdminArgs`] has only public fields, so it cannot gain one.
+/// The flags of every admin command.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct AdminFlags {
     #[command(flatten)]

@@ -12,7 +12,6 @@ macro_rules! note {
 mod address;
 mod any_api;
 mod bench;
-#[doc(hidden)]
 pub mod capture;
 pub mod client;
 mod cluster;

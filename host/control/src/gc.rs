@@ -31,7 +31,6 @@ pub(crate) struct Outages {
 
 impl Movement {
     /// How long garbage collection has been failing on this node at a monotonic time, and why.
-    #[doc(hidden)]
     pub fn collection_outage(&self, now: Duration) -> Option<(Duration, String)> {
         self.collection.deletion.current(now).max(self.collection.listing.current(now))
     }

@@ -57,7 +57,7 @@ use headwater_metadata::LockIdentity;
 use headwater_node_peer::PeerClient;
 use headwater_policy::Policies;
 use headwater_raft::Metadata;
-use headwater_store::internal::Stores;
+use headwater_store::Stores;
 use std::sync::Arc;
 
 /// The dependencies of the control loops.

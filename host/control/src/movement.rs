@@ -50,7 +50,7 @@ pub struct Movement {
     pub(crate) draining: tokio::sync::RwLock<()>,
     /// Held during [`Controller::evaluate`].
     pub(crate) evaluation: Arc<tokio::sync::Mutex<()>>,
-    /// Here because every controller of a process shares this struct, including those of the released API.
+    /// Here because every controller of a process shares this struct.
     pub(crate) erasures: crate::erasure::Erasures,
     pub(crate) collection: crate::gc::Outages,
 }
@@ -116,7 +116,6 @@ impl Movement {
     }
 }
 
-#[doc(hidden)]
 impl Movement {
     /// Watches the streams that the policy keeps on this draining node.
     pub fn watch_refusals(&self) -> watch::Receiver<Refusals> {

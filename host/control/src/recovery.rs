@@ -7,7 +7,7 @@ use headwater_metadata::Session;
 use headwater_metadata::version::V17;
 use headwater_node_stream::Streams;
 use headwater_raft::Log;
-use headwater_store::internal::look_for_seal;
+use headwater_store::look_for_seal;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -47,7 +47,6 @@ pub fn memory(env: &headwater_env::Env) -> u64 {
 
 /// The memory that counts against `--memory-limit`. It excludes the pages of the executable, which the kernel can
 /// drop and read again.
-#[doc(hidden)]
 pub fn used_memory(env: &headwater_env::Env) -> u64 {
     // Some sandboxes report only the total.
     process_status(env, &["RssAnon:", "VmRSS:"])

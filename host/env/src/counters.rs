@@ -55,7 +55,6 @@ macro_rules! counters {
             }
 
             /// Every counter as its name, help text and value.
-            #[doc(hidden)]
             pub fn described(&self) -> Vec<(&'static str, &'static str, u64)> {
                 vec![$((
                     stringify!($field),

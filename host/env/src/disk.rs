@@ -79,7 +79,6 @@ pub trait DiskFile: Send + Sync + Debug {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
     /// Like [`DiskFile::read_at`], but async code may call it: while it waits for the disk, the thread's other
     /// tasks move to another thread.
-    #[doc(hidden)]
     fn read_in_place(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         self.read_at(offset, buffer)
     }
@@ -91,7 +90,6 @@ pub trait DiskFile: Send + Sync + Debug {
     fn sync(&self) -> io::Result<()>;
     /// Requests that aligned writes bypass the page cache. They still need [`DiskFile::sync`]. Do not read
     /// through this handle afterwards.
-    #[doc(hidden)]
     fn bypass_cache(&self) {}
     /// Whether the file is empty.
     fn is_empty(&self) -> io::Result<bool> {

@@ -17,27 +17,20 @@ mod outage;
 mod page_cache;
 #[allow(clippy::disallowed_methods, reason = "implements `Env` on the operating system")]
 mod real;
-#[doc(hidden)]
 #[allow(clippy::disallowed_methods, reason = "real threads spin in real time")]
 pub mod serial;
 #[allow(clippy::disallowed_methods, reason = "implements `Env` on tokio's paused clock")]
 pub mod sim;
-#[doc(hidden)]
 pub mod stderr;
-#[doc(hidden)]
 pub mod task;
 mod timeout;
-#[doc(hidden)]
 pub mod wake;
 
 pub use backoff::Backoff;
 pub use counters::{add, count, raise};
 pub use disk::{Disk, DiskFile, FlushFailed, Folder, Lock, is_flush_failure};
-#[doc(hidden)]
 pub use histogram::{Histogram, HistogramSnapshot};
-#[doc(hidden)]
 pub use log_limit::{LogBudget, LogLimit};
-#[doc(hidden)]
 pub use outage::Outage;
 pub use page_cache::limit_disk_reads;
 pub use real::{RealDisk, open_files};
@@ -55,7 +48,6 @@ use tokio::task::JoinHandle;
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Boxes a large or rarely awaited future, so that it enlarges neither its caller's future nor its stack frame.
-#[doc(hidden)]
 #[inline(never)]
 pub fn boxed<'a, F: Future + Send + 'a>(create: impl FnOnce() -> F) -> BoxFuture<'a, F::Output> {
     Box::pin(create())
@@ -143,7 +135,6 @@ impl Env {
     }
 
     /// Runs `future` with one timer for all its calls of [`Env::timeout`].
-    #[doc(hidden)]
     pub fn with_shared_timer<F: Future>(&self, future: F) -> impl Future<Output = F::Output> {
         timeout::SharedTimer::new(&*self.clock, future)
     }
@@ -200,7 +191,6 @@ pub trait Net: Send + Sync {
     fn resolve<'a>(&'a self, host: &'a str) -> BoxFuture<'a, io::Result<Vec<IpAddr>>>;
     /// The same network, with [`Listener::limit_unsent`] for the connections that it opens. `None` if it has no
     /// such setting.
-    #[doc(hidden)]
     fn with_max_unsent(&self, _bytes: u32) -> Option<Arc<dyn Net>> {
         None
     }
@@ -214,7 +204,6 @@ pub trait Listener: Send + Sync {
     fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Connection>, SocketAddr)>>;
     /// Makes the writes of later connections wait while about `bytes` have not been sent. Bytes in flight do not
     /// count, so this does not limit the window.
-    #[doc(hidden)]
     fn limit_unsent(&self, _bytes: u32) {}
 }
 

@@ -23,7 +23,6 @@ fn is_congested() -> bool {
 }
 
 /// Suspends `future` while many reads are waiting for the disk in place, if it `may_read` in place too.
-#[doc(hidden)]
 pub fn limit_disk_reads<F: Future>(
     mut future: Pin<&mut F>,
     may_read: impl Fn() -> bool,
@@ -43,7 +42,6 @@ pub fn limit_disk_reads<F: Future>(
 
 impl Env {
     /// Fills `buffer` from `file` at `offset`. Only a read that must wait for the disk changes threads.
-    #[doc(hidden)]
     pub async fn read_file_at<B>(&self, file: &Arc<File>, offset: u64, mut buffer: B) -> io::Result<B>
     where
         B: AsMut<[u8]> + Send + 'static,

@@ -40,7 +40,6 @@ mod upload;
 mod versions;
 
 pub use body::{Body, BoxError};
-#[doc(hidden)]
 pub use capacity::CapacityCounterSnapshot;
 pub use capacity::memory::{MemoryOptions, Pressure};
 pub use capacity::overload::{Limit, Overload};
@@ -48,7 +47,6 @@ pub use conn::listener::{listen, listen_without_node};
 pub use conn::{connection, rejection};
 pub use cors::parse_origin;
 pub use counters::{CounterSnapshot, Counters};
-#[doc(hidden)]
 pub use fanout::FanoutCounterSnapshot;
 pub use frontend::peer_handler::{register_frontend, register_starting};
 pub use frontend::{Dependencies, Frontend, starting};

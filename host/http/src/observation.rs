@@ -105,7 +105,7 @@ pub struct RequestLatency {
     pub latency: HistogramSnapshot,
 }
 
-/// The measurements of all requests. `Counters` is public API and cannot gain fields.
+/// The measurements of all requests.
 #[derive(Default)]
 pub struct RequestStats {
     latency: [[Histogram; 3]; RequestKind::ALL.len()],

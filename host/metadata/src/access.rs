@@ -101,7 +101,6 @@ impl EntryHash<u64> for UrlKey {
     }
 }
 
-#[doc(hidden)]
 impl State {
     /// A token that has not been revoked. It may have expired.
     pub fn token(&self, id: TokenId) -> Option<&Arc<Token>> {

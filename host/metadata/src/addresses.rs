@@ -25,7 +25,6 @@ impl EntryHash<NodeId> for Addresses {
 
 impl State {
     /// The named addresses of a node's live session, if it has advertised any.
-    #[doc(hidden)]
     pub fn addresses(&self, node: NodeId) -> Option<&BTreeMap<String, String>> {
         self.addresses.get(&node).map(|addresses| &addresses.0)
     }

@@ -40,7 +40,6 @@ impl Command {
 
 impl Entry {
     /// Whether responses must wait until this entry, applied with `outcomes`, is archived.
-    #[doc(hidden)]
     pub fn is_observable(&self, outcomes: &[Outcome]) -> bool {
         match self {
             Entry::Register(_) | Entry::Silent(_) => false,
@@ -55,7 +54,6 @@ impl Entry {
     }
 }
 
-#[doc(hidden)]
 impl State {
     /// All stream ids and offset lineages in this state are below this id.
     pub fn next_stream_id(&self) -> StreamId {

@@ -40,7 +40,6 @@ impl EntryHash<u64> for AuditedSettings {
 impl State {
     /// Like [`State::audit`], with the settings of each entry. Of the entries from before cluster version 21, only
     /// the activation that is still in effect has them.
-    #[doc(hidden)]
     pub fn audit_with_settings(&self) -> impl Iterator<Item = (&Audit, Option<AuditedSettings>)> {
         let current = self.current_activation();
         self.audit.map().iter().map(move |(number, entry)| {

@@ -26,7 +26,6 @@ impl Default for AutoRebalance {
 
 impl State {
     /// The settings of automatic rebalancing.
-    #[doc(hidden)]
     pub fn auto_rebalance(&self) -> AutoRebalance {
         self.auto_rebalance
     }

@@ -6,7 +6,6 @@ use std::borrow::Cow;
 ///
 /// Escapes use upper case, unreserved characters are decoded, bytes that a path cannot contain are encoded,
 /// and `.` and `..` segments are resolved. Reserved characters stay as written, so `%2F` is not a separator.
-#[doc(hidden)]
 pub fn canonical_name(name: &str) -> Cow<'_, str> {
     let name = normalize_escapes(name);
     if !name.starts_with('/') || !name.as_bytes().contains(&b'.') || !name.split('/').any(is_dot_segment) {
@@ -27,7 +26,6 @@ pub fn canonical_name(name: &str) -> Cow<'_, str> {
 }
 
 /// Like [`canonical_name`], but the last segment and the last escape may be incomplete.
-#[doc(hidden)]
 pub fn canonical_prefix(prefix: &str) -> String {
     let (parent, last) = prefix.split_at(prefix.rfind('/').map_or(0, |at| at + 1));
     let (last, partial) =
@@ -36,7 +34,6 @@ pub fn canonical_prefix(prefix: &str) -> String {
 }
 
 /// Whether a path has a `.` or `..` segment, in any spelling.
-#[doc(hidden)]
 pub fn has_dot_segment(path: &str) -> bool {
     normalize_escapes(path).split('/').any(is_dot_segment)
 }

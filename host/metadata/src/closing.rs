@@ -146,14 +146,12 @@ impl State {
     }
 
     /// A stream's close timer.
-    #[doc(hidden)]
     pub fn close_timer(&self, stream: StreamId) -> Option<CloseTimer> {
         self.closings.get(&stream)?.timer
     }
 
     /// The streams that are not open and whose timers have run out at `now_ms`, each with the time at which it did.
     /// They are in that order, and follow `after`.
-    #[doc(hidden)]
     pub fn due_for_close(
         &self,
         now_ms: u64,
@@ -165,7 +163,6 @@ impl State {
     }
 
     /// Records the reasons of the streams that [`State::detach`] has closed.
-    #[doc(hidden)]
     pub fn record_close_reasons(&mut self, reasons: &CloseReasons) {
         // A WAL can be newer than the state, if an upgrade was finalized while it was read.
         if self.version >= V20 {

@@ -457,18 +457,14 @@ pub enum Command {
         /// For those streams, how many of their oldest checkpoints stay below the new one.
         kept: BTreeMap<StreamId, u8>,
         /// Fields added at version 20.
-        #[doc(hidden)]
         #[serde(default, skip_serializing_if = "is_default")]
         added: CommitExtension,
     },
     /// Records the progress of an erasure, or sets its deadline.
-    #[doc(hidden)]
     Erasure(crate::erasure::ErasureCommand),
     /// `CreateStream`, and then `PlaceFirst` for a write if the stream is new. The outcome is that of the create.
-    #[doc(hidden)]
     CreatePlaced(CreateStream),
     /// `CreateStream` or `CreatePlaced` with a close timer or a close reason.
-    #[doc(hidden)]
     CreateWithClosing {
         /// The stream.
         create: CreateStream,
@@ -478,7 +474,6 @@ pub enum Command {
         closing: CloseOptions,
     },
     /// `Close` for a stream with a close timer, which keeps running.
-    #[doc(hidden)]
     CloseWithRenewal {
         /// The stream.
         stream: StreamId,
@@ -492,7 +487,6 @@ pub enum Command {
         renewal: Renewal,
     },
     /// `RecoverSession` in which some closes have reasons.
-    #[doc(hidden)]
     RecoverWithReasons {
         /// The retired session.
         session: Session,
@@ -504,7 +498,6 @@ pub enum Command {
         reasons: CloseReasons,
     },
     /// `CreatePlaced`, and then `Open` if the stream is new. The outcome is that of the create.
-    #[doc(hidden)]
     CreateOpened {
         /// The stream.
         create: CreateStream,
@@ -515,7 +508,6 @@ pub enum Command {
 
 impl Command {
     /// Whether apply may call the policy for this command.
-    #[doc(hidden)]
     pub fn calls_policy(&self) -> bool {
         self.as_place().is_some()
             || matches!(self, Command::CreatePlaced(_) | Command::CreateWithClosing { is_placed: true, .. })
@@ -523,7 +515,6 @@ impl Command {
     }
 
     /// The stream and the cause, if this command leaves a placement to the policy.
-    #[doc(hidden)]
     pub fn as_place(&self) -> Option<(StreamId, PlacementCause)> {
         match *self {
             Command::Place { stream } => Some((stream, PlacementCause::Unknown)),

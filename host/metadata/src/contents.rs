@@ -59,13 +59,11 @@ impl EntryHash<StreamId> for Arc<[Checkpoint]> {
 
 impl State {
     /// The streams for which `DropRuns` has work.
-    #[doc(hidden)]
     pub fn with_runs_to_drop(&self) -> impl Iterator<Item = StreamId> {
         self.discarded.map().keys().chain(self.dropping.map().keys()).copied()
     }
 
     /// The number of runs of all streams.
-    #[doc(hidden)]
     pub fn run_count(&self) -> u64 {
         self.derived.runs.count
     }
@@ -175,7 +173,6 @@ impl State {
 
     /// The checkpoints that make up a stream's producer state, oldest first. The first is complete, and each
     /// later one has the changes since the one before it.
-    #[doc(hidden)]
     pub fn checkpoints(&self, stream: &Stream) -> Vec<Checkpoint> {
         self.layers(stream.id, stream.checkpoint)
     }

@@ -60,7 +60,6 @@ impl EntryHash<StreamId> for DefaultTtl {
     }
 }
 
-#[doc(hidden)]
 impl State {
     /// All defaults, by canonical prefix.
     pub fn defaults(&self) -> impl Iterator<Item = (&str, Defaults)> {

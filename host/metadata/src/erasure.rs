@@ -113,7 +113,6 @@ pub(crate) fn has_trimmed_run(stream: &Stream) -> bool {
     stream.start > Position(0) && stream.runs.scan().next().is_some_and(|run| run.start < stream.start)
 }
 
-#[doc(hidden)]
 impl State {
     /// The time within which deleted data is erased.
     pub fn erasure_deadline(&self) -> Duration {

@@ -63,7 +63,6 @@ impl State {
 
     /// The `--label` flags of a running node that differ from its labels, although no operator has overridden them.
     /// Empty before cluster version 19, which does not record that.
-    #[doc(hidden)]
     pub fn ignored_labels(&self, node: &Node) -> Labels {
         let Some(live) = node.live.as_ref().filter(|_| self.version >= V19) else { return Labels::new() };
         let overridden = self.overridden_of(node.id);

@@ -21,9 +21,7 @@
 //! - `health.rs`: nodes that are set aside, and lease bounds
 //! - `salt.rs`, `wal_server.rs`: keep offsets from naming other bytes in another cluster or after a database failover
 
-#[doc(hidden)]
 pub mod access;
-#[doc(hidden)]
 pub mod addresses;
 mod apply;
 mod archive;
@@ -31,16 +29,13 @@ mod audit;
 mod auto_rebalance;
 mod canonical;
 mod closing;
-#[doc(hidden)]
 pub mod codec;
 pub mod command;
 mod contents;
-#[doc(hidden)]
 pub mod decision;
 mod defaults;
 mod digest;
 mod entry_hash;
-#[doc(hidden)]
 pub mod erasure;
 mod extension;
 pub mod health;
@@ -48,7 +43,6 @@ mod labels;
 pub mod least_ratio;
 pub mod model;
 mod names;
-#[doc(hidden)]
 pub mod objects;
 mod pin;
 pub mod placement;
@@ -60,7 +54,6 @@ mod runs;
 mod salt;
 pub mod snapshot;
 mod state;
-#[doc(hidden)]
 pub mod storage;
 mod subscription;
 pub mod tenant;
@@ -68,28 +61,23 @@ pub mod tenant;
 pub mod testing;
 #[cfg(test)]
 mod tests;
-#[doc(hidden)]
 pub mod version;
 mod view;
 mod wal_server;
 mod wal_store;
 
-#[doc(hidden)]
-pub use apply::MAX_COMPONENTS;
-pub use apply::{MAX_COMPONENT, MAX_CONTENT_TYPE, MAX_FOLLOWED, MAX_NAME, MAX_PATHS, MAX_POLICIES, WalEnds};
-#[doc(hidden)]
+pub use apply::{
+    MAX_COMPONENT, MAX_COMPONENTS, MAX_CONTENT_TYPE, MAX_FOLLOWED, MAX_NAME, MAX_PATHS, MAX_POLICIES, WalEnds,
+};
 pub use archive::ArchiveFloor;
-#[doc(hidden)]
 pub use audit::AuditedSettings;
-#[doc(hidden)]
 pub use auto_rebalance::AutoRebalance;
-#[doc(hidden)]
 pub use canonical::{canonical_name, canonical_prefix, has_dot_segment};
-#[doc(hidden)]
-pub use closing::{CloseAfter, CloseOptions, CloseReasons, CloseTimer, CommitExtension, Renewal};
-pub use closing::{CloseReason, MAX_CLOSE_AFTER};
+pub use closing::{
+    CloseAfter, CloseOptions, CloseReason, CloseReasons, CloseTimer, CommitExtension, MAX_CLOSE_AFTER,
+    Renewal,
+};
 pub use command::*;
-#[doc(hidden)]
 pub use defaults::{Defaults, DefaultsExtension};
 pub use digest::{Digests, sha256};
 pub use model::*;
@@ -97,14 +85,11 @@ pub use pin::{Pin, PinCommand};
 pub use placement::*;
 pub use records::*;
 pub use runs::Runs;
+pub use salt::OffsetSalt;
 pub use state::{State, Totals};
 pub use subscription::command::*;
 pub use subscription::glob;
 pub use subscription::model::*;
 pub use view::{Assigned, Effective, View};
-#[doc(hidden)]
-pub use {
-    salt::OffsetSalt,
-    wal_server::WalServer,
-    wal_store::{MAX_WAL_STORE_URL, WalStore},
-};
+pub use wal_server::WalServer;
+pub use wal_store::{MAX_WAL_STORE_URL, WalStore};

@@ -117,13 +117,11 @@ impl State {
     }
 
     /// The same for the names that stay in memory. Below cluster version 18, each snapshot has all of them there.
-    #[doc(hidden)]
     pub fn resident_long_name_bytes(&self) -> u64 {
         if self.version >= V18 { self.streams.open_long_name_bytes() } else { self.long_name_bytes() }
     }
 
     /// Whether an open stream has this name. Reads nothing from the disk.
-    #[doc(hidden)]
     pub fn is_open_name(&self, name: &str) -> bool {
         self.streams.open_by_name(name).or_else(|| self.streams.open_by_name(&canonical_name(name))).is_some()
     }
@@ -145,13 +143,11 @@ impl State {
     }
 
     /// Whether two names address the same stream, or will once it is created.
-    #[doc(hidden)]
     pub fn is_same_name(&self, a: &str, b: &str) -> bool {
         a == b || (self.name_key(a) == self.name_key(b) && self.resolve(a) == self.resolve(b))
     }
 
     /// Whether comparing stored names bytewise is sure to find every stream with this prefix.
-    #[doc(hidden)]
     pub fn is_exact_prefix(&self, prefix: &str) -> bool {
         !self.normalizes_names()
             || matches!(prefix, "" | "/")
@@ -195,7 +191,6 @@ impl State {
     }
 
     /// Whether another spelling of this stream's name once addressed a different stream.
-    #[doc(hidden)]
     pub fn is_ambiguous(&self, stream: StreamId) -> bool {
         self.ambiguous.get(&stream).is_some()
     }

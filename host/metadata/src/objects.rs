@@ -188,7 +188,6 @@ impl State {
     }
 }
 
-#[doc(hidden)]
 impl State {
     /// The number of referenced objects.
     pub fn object_count(&self) -> u64 {

@@ -8,7 +8,6 @@ use crate::state::State;
 use serde::{Deserialize, Serialize};
 
 /// A pin.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Pin {
     /// A random id.
@@ -18,7 +17,6 @@ pub struct Pin {
 }
 
 /// A change to a pin.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PinCommand {
     /// Creates a pin. The id must never be used again.
@@ -38,7 +36,6 @@ impl EntryHash<u64> for Pin {
     }
 }
 
-#[doc(hidden)]
 impl State {
     /// Whether deletion is suspended.
     pub fn is_pinned(&self) -> bool {

@@ -68,14 +68,12 @@ pub trait Placement: Send + Sync {
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict;
 
     /// The optional inputs that a configuration uses. A wrapper must forward this method.
-    #[doc(hidden)]
     fn inputs(&self, _policy: Digest, _config: &Config) -> Inputs {
         Inputs::default()
     }
 
     /// Names a stream's group. If that fails, the error is the verdict to use for the stream's placement. A wrapper
     /// must forward this method.
-    #[doc(hidden)]
     fn group(&self, _request: &GroupRequest<'_>) -> Result<Option<Arc<str>>, Verdict> {
         Ok(None)
     }

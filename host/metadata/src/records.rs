@@ -36,7 +36,6 @@ impl Node {
     }
 
     /// Its `zone` label, or else the one that its running process was started with. Empty if there is neither.
-    #[doc(hidden)]
     pub fn zone(&self) -> &str {
         let from_flag = self.live.as_ref().and_then(|live| live.info.labels.get("zone"));
         self.labels.get("zone").filter(|zone| !zone.is_empty()).or(from_flag).map_or("", String::as_str)

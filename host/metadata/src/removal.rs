@@ -23,7 +23,6 @@ impl EntryHash<NodeId> for Removal {
 
 impl State {
     /// Whether an operator removed the node and has not readmitted it.
-    #[doc(hidden)]
     pub fn is_removed(&self, node: NodeId) -> bool {
         self.removed.get(&node).is_some()
     }
@@ -35,7 +34,6 @@ impl State {
 
     /// Whether the record of an ended session may be dropped. A node's latest session is kept, because its
     /// process may continue under a new epoch and needs to know why the session ended.
-    #[doc(hidden)]
     pub fn is_prunable(&self, ended: &Retired) -> bool {
         self.version() >= V15
             && ended.recovered
@@ -44,7 +42,6 @@ impl State {
     }
 
     /// Whether the session has no record and can never register. It was pruned, or it never registered.
-    #[doc(hidden)]
     pub fn is_pruned(&self, session: Session) -> bool {
         self.version() >= V15 && self.retired(session).is_none() && self.has_successor(session)
     }

@@ -52,7 +52,6 @@ impl TrimSchedule {
     }
 }
 
-#[doc(hidden)]
 impl State {
     /// The streams whose first run exceeds their retention limits at `now_ms`, except for those that are watched.
     pub fn due_for_trim(&self, now_ms: u64) -> impl Iterator<Item = StreamId> {

@@ -48,11 +48,12 @@ pub enum DecodeError {
 }
 
 /// Why a snapshot cannot be loaded into a sink.
-#[doc(hidden)]
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
+    /// The snapshot is invalid.
     #[error(transparent)]
     Decode(#[from] DecodeError),
+    /// The sink cannot store it.
     #[error(transparent)]
     Sink(#[from] io::Error),
 }
@@ -71,7 +72,6 @@ impl LoadError {
 type Summary = (Digests, u64);
 
 /// The bytes of a snapshot, in pieces. Producing one may block.
-#[doc(hidden)]
 pub type Chunks = Box<dyn Iterator<Item = Vec<u8>> + Send>;
 
 /// Encodes a state.
@@ -98,7 +98,6 @@ pub fn peek(bytes: &[u8]) -> Result<(Digests, u64), DecodeError> {
 }
 
 /// Like [`encode`], but from cluster version 18 in bounded memory. Blocks.
-#[doc(hidden)]
 pub fn export(state: &State) -> Chunks {
     let summary = (state.digests(), state.index);
     if state.version >= V18 {
@@ -113,7 +112,6 @@ pub fn export(state: &State) -> Chunks {
 }
 
 /// A state of cluster version 18 or later that is wholly in a base. Unlike the state, it keeps nothing in memory.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Stored {
     base: Arc<dyn Base>,
@@ -127,6 +125,7 @@ impl Stored {
         Stored { base, version: state.version, summary: (state.digests(), state.index) }
     }
 
+    /// Encodes the stored state as a snapshot.
     pub fn export(&self) -> Chunks {
         export_rows(
             self.version,
@@ -141,7 +140,6 @@ fn export_rows(version: u32, summary: Summary, changes: Changes) -> Chunks {
 }
 
 /// Decodes a snapshot from pieces of any size. Its calls block.
-#[doc(hidden)]
 pub struct Loader {
     sink: Option<Arc<dyn Sink>>,
     /// The preamble, and what has not been decoded yet.
@@ -155,6 +153,7 @@ impl Loader {
         Loader { sink: Some(sink), buffer: Vec::new(), frames: frames::Decoder::default() }
     }
 
+    /// Adds the next bytes of the snapshot.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), LoadError> {
         self.buffer.extend_from_slice(bytes);
         if self.buffer.len() >= PREAMBLE
@@ -166,6 +165,7 @@ impl Loader {
         Ok(())
     }
 
+    /// Returns the state, once all bytes have been pushed.
     pub fn finish(self) -> Result<State, LoadError> {
         let Loader { sink, buffer, frames } = self;
         let mut state = match version_of(&buffer)? {
@@ -179,7 +179,6 @@ impl Loader {
 }
 
 /// Verifies the checksums of a snapshot without decoding it.
-#[doc(hidden)]
 #[derive(Clone, Copy, Default)]
 pub struct Verifier {
     has_begun: bool,

@@ -49,9 +49,10 @@ pub(crate) struct Quotas {
 }
 
 /// A prefix with a quota, and its place in the list of all of them.
-#[doc(hidden)]
 pub struct LimitedPrefix<'a> {
+    /// The limited prefix.
     pub prefix: &'a str,
+    /// Its limits.
     pub quota: Quota,
     /// The prefix on which the quota is set.
     pub set_on: &'a str,
@@ -266,7 +267,6 @@ impl State {
     }
 
     /// Like [`State::limited_prefixes`], from the item with this `set_on` and `first_name`.
-    #[doc(hidden)]
     pub fn limited_prefixes_from<'a>(
         &'a self,
         from: &'a str,
@@ -289,7 +289,6 @@ impl State {
     }
 
     /// Like [`State::quota`], but only if [`State::limited_prefixes`] has the prefix.
-    #[doc(hidden)]
     pub fn listed_quota(&self, prefix: &str) -> Option<Quota> {
         let has_own = self.quotas.map().get(prefix).is_some_and(|quotas| quotas.own.is_some());
         self.quota(prefix).filter(|_| has_own || self.usage(prefix) != Usage::default())

@@ -46,13 +46,11 @@ pub const fn from_protocol(protocol: u32) -> u32 {
 
 impl State {
     /// The cluster version.
-    #[doc(hidden)]
     pub fn version(&self) -> u32 {
         self.version
     }
 
     /// Whether this stream id was assigned at cluster version 14.
-    #[doc(hidden)]
     pub fn predates_v15(&self, id: StreamId) -> bool {
         self.first_v15_stream.is_none_or(|first| id < first)
     }
@@ -60,7 +58,6 @@ impl State {
 
 impl NodeInfo {
     /// The newest cluster version that the registered process supports.
-    #[doc(hidden)]
     pub fn max_version(&self) -> u32 {
         from_protocol(self.protocol)
     }
@@ -68,7 +65,6 @@ impl NodeInfo {
 
 impl Command {
     /// The oldest cluster version whose log may contain this command, given the fields that it sets.
-    #[doc(hidden)]
     pub fn since(&self) -> u32 {
         use Command::*;
         // No wildcard, so that a new command does not compile until it has a version.

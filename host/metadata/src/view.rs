@@ -81,7 +81,6 @@ impl State {
     }
 
     /// Like [`State::stream`], for background work that visits many streams. It caches nothing.
-    #[doc(hidden)]
     pub fn peek_stream(&self, id: StreamId) -> Option<Cow<'_, Stream>> {
         self.streams.peek(id)
     }
@@ -122,7 +121,6 @@ impl State {
     }
 
     /// Like [`State::streams_by_name`], but backwards: the names are less than `after`, and the greatest is first.
-    #[doc(hidden)]
     pub fn streams_by_name_desc<'a>(
         &'a self,
         after: Option<&str>,
@@ -132,7 +130,6 @@ impl State {
     }
 
     /// [`State::streams_by_name`] in either order.
-    #[doc(hidden)]
     pub fn streams_in_order<'a>(
         &'a self,
         after: Option<&str>,
@@ -160,7 +157,6 @@ impl State {
     }
 
     /// The nodes that have a session, by id. Its cost does not depend on the nodes that have left.
-    #[doc(hidden)]
     pub fn registered_nodes(&self) -> impl Iterator<Item = &Node> {
         self.live.map().keys().filter_map(|session| self.node(session.node))
     }
@@ -239,7 +235,6 @@ impl State {
     }
 
     /// Streams that reject appends until an operator accepts a loss.
-    #[doc(hidden)]
     pub fn damaged(&self) -> impl ExactSizeIterator<Item = StreamId> {
         self.derived.damaged.iter().copied()
     }

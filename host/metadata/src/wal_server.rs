@@ -62,7 +62,6 @@ impl EntryHash<StreamId> for Doubt {
 
 impl State {
     /// Whether the cluster may have gone on after this state, which was read from the archive on `server`.
-    #[doc(hidden)]
     pub fn may_be_outdated_on(&self, server: WalServer) -> bool {
         // A snapshot that is started without a promotion looks like a restart. Only that of a stopped cluster is
         // trusted, because some services restart an idle database all the time.

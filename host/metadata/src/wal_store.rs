@@ -24,7 +24,6 @@ impl EntryHash<Session> for WalStore {
     }
 }
 
-#[doc(hidden)]
 impl State {
     /// Where a session's WAL is. `None` means the shared store. Known until the session is pruned.
     pub fn wal_store(&self, session: Session) -> Option<&WalStore> {

@@ -65,7 +65,6 @@ impl Watermarks {
     }
 
     /// Whether `node` has acknowledged this index or a later one.
-    #[doc(hidden)]
     pub fn was_told(&self, node: NodeId, index: u64) -> bool {
         self.sent.lock().get(&node).is_some_and(|sent| sent.index.load(Relaxed) >= index)
     }

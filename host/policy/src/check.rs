@@ -126,7 +126,6 @@ pub enum CheckError {
 
 impl CheckError {
     /// What to do about a component that is too large.
-    #[doc(hidden)]
     pub const SIZE_REMEDY: &str = "componentize-py and plain jco embed an interpreter that is too large: for \
         TypeScript or JavaScript, run `headwater policy build` on the source instead, and port Python to \
         TypeScript, Rust or C. In Rust or C, build with optimizations and without debug information, and embed \

@@ -40,50 +40,35 @@ mod placement;
 mod policies;
 mod program;
 mod routing;
-#[doc(hidden)]
 pub mod rules;
 pub mod scenario;
 mod shadow;
-#[doc(hidden)]
 pub mod shipped;
 pub mod simulate;
 mod time_budget;
 mod trial;
 mod validation;
 
-#[doc(hidden)]
 pub use bindings::VERSIONS as INTERFACE_VERSIONS;
 pub use check::{CheckError, Description, Report, check, check_with_cost};
-#[doc(hidden)]
-pub use code::limit_compiler_memory;
-pub use code::{CompilationCache, compiler};
+pub use code::{CompilationCache, compiler, limit_compiler_memory};
+pub use console::Console;
+pub use cost::Cost;
 pub use counters::{Cause, Counts};
+pub use decisions::ExportedDecision;
 pub use engine::{EngineError, Limits, MAX_COMPONENT_BYTES};
+pub use failures::Failure;
+pub use fuel::FuelBudget;
 pub use history::{History, PlacementRecord};
 pub use metering::all_is_metered;
-pub use policies::{HostFailure, NotReady, Options, Planner, Policies};
-#[doc(hidden)]
+pub use policies::{HostFailure, LivePlanner, NotReady, Options, Planner, Policies, Purpose};
 pub use routing::{
-    Action, RequestSource, RouteOutcome, RouteReplay, RouteRequest, SampledRequest, normalize_host,
+    Action, ClassDecision, ClassFilter, ClassKey, ClassReport, Decision, Memory, Network, Operation,
+    Ownership, RECENT_REQUESTS, RequestClass, RequestSource, RouteOutcome, RouteReplay, RouteRequest,
+    RouteVerdict, SampledRequest, ShadowVerdict, native_route, normalize_host,
 };
-pub use routing::{Decision, Memory, Operation, Ownership, native_route};
 pub use shadow::{Differences, Example, Findings, Tally};
-pub use trial::{Node, NodeLoad, ResourceError, Trial};
-
-#[doc(hidden)]
-pub use {
-    console::Console,
-    cost::Cost,
-    decisions::ExportedDecision,
-    failures::Failure,
-    fuel::FuelBudget,
-    policies::{LivePlanner, Purpose},
-    routing::{
-        ClassDecision, ClassFilter, ClassKey, ClassReport, Network, RECENT_REQUESTS, RequestClass,
-        RouteVerdict, ShadowVerdict,
-    },
-    trial::{Decided, Loaded, TrialPlacement},
-};
+pub use trial::{Decided, Loaded, Node, NodeLoad, ResourceError, Trial, TrialPlacement};
 
 use headwater_metadata::Digest;
 use sha2::{Digest as _, Sha256};

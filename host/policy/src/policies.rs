@@ -218,7 +218,6 @@ impl Policies {
     /// Validates a component for a cluster of `nodes` nodes. With a configuration, it also makes the checks of an
     /// activation. Blocks while it compiles, then runs the validation inputs while `time` returns true. The code is
     /// cached for [`Policies::prepare`].
-    #[doc(hidden)]
     pub fn check(
         &self,
         component: &[u8],
@@ -299,7 +298,6 @@ impl Policies {
     }
 
     /// [`Policies::faults`] of every policy.
-    #[doc(hidden)]
     pub fn fault_counts(&self) -> BTreeMap<Digest, u64> {
         self.arrived.lock().values().map(|entry| (entry.digest, entry.faults.load(Relaxed))).collect()
     }
@@ -318,7 +316,6 @@ impl Policies {
     }
 
     /// Creates a [`Trial`] of a compiled policy, independent of its use in the cluster.
-    #[doc(hidden)]
     pub fn trial(&self, digest: Digest, config: &Config) -> Result<Trial, NotReady> {
         let entry = self.find(digest).ok_or(NotReady::NotArrived(digest))?;
         let (compiled, prepared) = entry.configure(config)?;
@@ -328,14 +325,12 @@ impl Policies {
     }
 
     /// Whether a policy is compiled and implements interface 0.3.0.
-    #[doc(hidden)]
     pub fn is_configurable(&self, digest: Digest) -> bool {
         self.find(digest)
             .is_some_and(|entry| entry.ready().is_ok_and(|compiled| compiled.placement.is_configurable()))
     }
 
     /// Validates a configuration for a compiled policy and runs the validation inputs with it. Blocks.
-    #[doc(hidden)]
     pub fn check_config(
         &self,
         digest: Digest,
@@ -354,13 +349,11 @@ impl Policies {
     }
 
     /// Recent failed calls on this node.
-    #[doc(hidden)]
     pub fn failures(&self) -> Vec<Failure> {
         [self.place_failures.to_vec(), self.route_failures.to_vec()].concat()
     }
 
     /// Recent failed placements of rehearsals, previews and other dry runs on this node.
-    #[doc(hidden)]
     pub fn dry_run_failures(&self) -> Vec<Failure> {
         self.dry_run_failures.to_vec()
     }
@@ -403,13 +396,11 @@ impl Policies {
     }
 
     /// The durations of the placement calls of applied commands.
-    #[doc(hidden)]
     pub fn placement_latency(&self) -> headwater_env::HistogramSnapshot {
         self.counters.placement_latency.snapshot()
     }
 
     /// The durations of routing calls, which exclude cached decisions.
-    #[doc(hidden)]
     pub fn route_latency(&self) -> headwater_env::HistogramSnapshot {
         self.counters.route_latency.snapshot()
     }

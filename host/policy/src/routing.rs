@@ -61,7 +61,6 @@ impl Operation {
     ];
 
     /// Its name in rules and reports.
-    #[doc(hidden)]
     pub fn as_str(self) -> &'static str {
         match self {
             Operation::Create => "create",

@@ -32,7 +32,6 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 }
 
 /// The named addresses that a configuration of `rules` redirects to. A policy cannot see which ones the nodes have.
-#[doc(hidden)]
 pub fn addresses_in_rules(config: &str) -> BTreeSet<String> {
     let Ok(file) = config.parse::<toml::Table>() else { return BTreeSet::new() };
     let routes = file.get("route").and_then(toml::Value::as_array).into_iter().flatten();

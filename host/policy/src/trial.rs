@@ -160,20 +160,17 @@ pub struct Trial {
 
 impl Trial {
     /// Loads and configures a component. Blocks while it compiles.
-    #[doc(hidden)]
     pub fn load(component: &[u8], config: &Config) -> Result<Trial, CheckError> {
         Loaded::new(component)?.trial(config)
     }
 
     /// The same component with another configuration.
-    #[doc(hidden)]
     pub fn configured(&self, config: &Config) -> Result<Trial, CheckError> {
         let program = self.placement.linked().configure(config)?;
         Ok(Trial::new(program, self.description.clone()).with_on_failure(self.on_failure))
     }
 
     /// Sets what a failed placement means.
-    #[doc(hidden)]
     pub fn with_on_failure(self, on_failure: OnFailure) -> Trial {
         Trial { on_failure, ..self }
     }
@@ -197,7 +194,6 @@ impl Trial {
     }
 
     /// Describes the first refused and the first failed placement, if there were any.
-    #[doc(hidden)]
     pub fn problems(&self) -> Vec<String> {
         self.first_refusal.get().into_iter().chain(self.first_failure.get()).cloned().collect()
     }
@@ -226,13 +222,11 @@ impl Trial {
     }
 
     /// The optional inputs that the configuration uses.
-    #[doc(hidden)]
     pub fn inputs(&self) -> Inputs {
         self.placement.inputs()
     }
 
     /// A stream's group. The error is the message of a failure.
-    #[doc(hidden)]
     pub fn group(&self, name: &str) -> Result<Option<Arc<str>>, Arc<str>> {
         context::group(&self.placement, Limits::STANDARD, name).map_err(|Fault { message, .. }| {
             self.first_failure.get_or_init(|| format!("first failure: {name}: {message}"));
@@ -241,7 +235,6 @@ impl Trial {
     }
 
     /// The policy's warnings about its configuration on these nodes.
-    #[doc(hidden)]
     pub fn warnings(&self, candidates: &[Candidate]) -> Vec<String> {
         context::warnings(&self.placement, candidates)
             .unwrap_or_else(|fault| vec![format!("the policy failed while listing its warnings: {fault}")])

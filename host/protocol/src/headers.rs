@@ -12,7 +12,6 @@ use http::uri::Authority;
 use http::{HeaderMap, HeaderName, HeaderValue, Version, header, request};
 use std::sync::Arc;
 
-#[doc(hidden)]
 pub use crate::origin::{is_proxied, mark_https, origin};
 
 /// Names of headers.
@@ -24,7 +23,6 @@ pub mod names {
     /// Where the response to a read with `tail`, `since` or `before` begins.
     pub const OFFSET: HeaderName = HeaderName::from_static("stream-offset");
     /// The ids of the unreachable voters, while there is no quorum.
-    #[doc(hidden)]
     pub const NO_QUORUM: HeaderName = HeaderName::from_static("headwater-no-quorum");
     /// The response reaches the tail.
     pub const UP_TO_DATE: HeaderName = HeaderName::from_static("stream-up-to-date");

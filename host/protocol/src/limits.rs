@@ -45,19 +45,14 @@ pub const MAX_TAIL: usize = 64 << 20;
 /// Maximum number of concurrent live readers.
 pub const MAX_LIVE: u64 = 100_000;
 /// Concurrent requests per HTTP/2 connection beyond `--max-live`, so that live reads cannot block appends.
-#[doc(hidden)]
 pub const HTTP2_SPARE_STREAMS: u32 = 10_000;
 /// Requests per HTTP/2 connection that are cancelled before the node sees them. A proxy cancels in bursts.
-#[doc(hidden)]
 pub const HTTP2_PENDING_RESETS: usize = 10_000;
 /// HTTP/2 flow control window of one request.
-#[doc(hidden)]
 pub const HTTP2_STREAM_WINDOW: u32 = 256 << 10;
 /// Large enough that requests waiting for the cluster or for memory do not block the others.
-#[doc(hidden)]
 pub const HTTP2_CONNECTION_WINDOW: u32 = 64 * HTTP2_STREAM_WINDOW;
 /// Interval and timeout of HTTP/2 pings.
-#[doc(hidden)]
 pub const HTTP2_KEEP_ALIVE: Duration = Duration::from_secs(20);
 /// Default of `--client-timeout`.
 pub const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);

@@ -71,7 +71,6 @@ pub const TOKEN_LEN: usize = 25;
 
 /// The start offset of the protocol's reference servers, which programs written for them use as a constant. It is
 /// longer than a token, so no stream has issued it.
-#[doc(hidden)]
 pub const ORIGIN: &str = "0000000000000000_0000000000000000";
 
 /// Parses an offset sent by a client. The start offset of the reference servers, which is all zeros, means `-1`.
@@ -179,7 +178,6 @@ impl Lineage {
     }
 
     /// Identifies the stream's data up to `end`, also among clusters. A later loss or restore does not change it.
-    #[doc(hidden)]
     pub fn tag(&self, end: Position) -> u64 {
         self.salt.key(self.issuer_among(&self.sources[..self.losses], end))
     }
@@ -190,7 +188,6 @@ impl Lineage {
     }
 
     /// Whether the offset of `position` comes from a fork's source, and so is valid in its other forks too.
-    #[doc(hidden)]
     pub fn is_inherited(&self, position: Position) -> bool {
         self.sources.get(self.losses).is_some_and(|(until, _)| position <= *until)
     }

@@ -88,7 +88,6 @@ pub fn parse(query: Option<&str>) -> Result<Query, BadQuery> {
 }
 
 /// Parses `max-bytes`, with which a client limits the size of a catch-up response.
-#[doc(hidden)]
 pub fn max_bytes(query: Option<&str>) -> Result<Option<u64>, &'static str> {
     const INVALID: &str = "the query parameter `max-bytes` must be a single positive integer";
     let [text] = values(query, ["max-bytes"]).map_err(|_| INVALID)?;
@@ -96,7 +95,6 @@ pub fn max_bytes(query: Option<&str>) -> Result<Option<u64>, &'static str> {
 }
 
 /// Whether a query seems to select a part of a stream, by the name of a parameter or by an offset as its value.
-#[doc(hidden)]
 pub fn selects_range(query: Option<&str>) -> bool {
     query.unwrap_or_default().split('&').any(|pair| {
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));

@@ -183,7 +183,6 @@ impl Encoder {
     }
 }
 
-#[doc(hidden)]
 impl Encoder {
     /// How many bytes before its first piece the encoder needs to [`resume`](Encoder::resume).
     pub fn lookback(&self, piece: &[u8]) -> u64 {

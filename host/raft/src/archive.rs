@@ -150,7 +150,6 @@ pub(crate) async fn handle_archive(core: &Core, index: u64) -> Result<u64, Strin
     wait(core, index).await.map_err(|error| error.0)
 }
 
-#[doc(hidden)]
 impl Metadata {
     /// Waits until the archive in the shared store covers `index`, which must be committed. Returns immediately
     /// before the cluster is finalized, or if this member has no archiver.

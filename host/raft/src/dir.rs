@@ -58,7 +58,6 @@ impl DataDir {
 
     /// Like [`DataDir::open`], but returns the damage of the identity file with the directory. It is then unchanged,
     /// and fit only for [`DataDir::set_aside`].
-    #[doc(hidden)]
     pub fn open_even_if_damaged(
         env: &Env,
         path: &Path,
@@ -107,7 +106,6 @@ impl DataDir {
     }
 
     /// Sets the memory for the pages of the metadata.
-    #[doc(hidden)]
     pub fn set_cache_bytes(&mut self, bytes: usize) {
         self.engine.cache_bytes = bytes;
         headwater_env::fail_point_blocking!("raft.engine.tiny", {
@@ -116,7 +114,6 @@ impl DataDir {
     }
 
     /// Sets where damaged metadata is repaired from if no peer can provide it.
-    #[doc(hidden)]
     pub fn set_archive(&mut self, archive: ArchiveLoader) {
         self.archive = Some(archive);
     }
@@ -196,7 +193,6 @@ impl DataDir {
 
     /// Records a new process of this member and returns its identity on the transport. `epoch`, raised above the
     /// previous one if needed, orders the member's processes and their advertised addresses.
-    #[doc(hidden)]
     pub fn begin_process(&mut self, epoch: u64) -> Result<transport::Identity, StartError> {
         Ok(transport::Identity {
             cluster: self.cluster().ok_or(StartError::NothingToJoin)?,

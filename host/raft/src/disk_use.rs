@@ -3,7 +3,6 @@
 use crate::Metadata;
 use std::sync::atomic::Ordering::Relaxed;
 
-#[doc(hidden)]
 impl Metadata {
     /// The size of this member's latest snapshot, or 0 if it has none.
     pub fn snapshot_bytes(&self) -> u64 {

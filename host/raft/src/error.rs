@@ -191,7 +191,6 @@ pub struct Behind {
 
 impl Behind {
     /// The remedy once it is certain that no node has the newer entries.
-    #[doc(hidden)]
     pub const LAST_RESORT: &str = "if the newest data directory is lost, run `headwater restore`. A cluster that was \
         never finalized has no archive to restore: delete everything under `reached/` in the store and restart to \
         continue without the later entries";

@@ -49,9 +49,7 @@ mod types;
 mod upgrade;
 mod wire;
 
-#[doc(hidden)]
 pub use archive::{ArchiveSource, CommittedEntries, NotArchived, RecentSource};
-#[doc(hidden)]
 pub use callbacks::Callbacks;
 pub use consistency::ConsistencyStatus;
 pub use consistency::keep::{KeepError, KeepStateAction};
@@ -59,39 +57,24 @@ pub use counters::{CounterSnapshot, Counters};
 pub use dir::{DataDir, Member};
 pub use error::*;
 pub use headwater_node_transport::{BoxError, ClusterId, Peer};
+pub use health::{
+    LinkProblem, StoreSample, disk_stall, is_cut_off, link_problems, report_store, wants_store_samples,
+};
 pub use liveness::{Lease, STORE_FAILS, StoreHealth, UnresponsiveSession};
-#[doc(hidden)]
 pub use log::Log;
-#[doc(hidden)]
-pub use membership::{LostVoters, PendingVote};
+pub use membership::{LostVoters, MAX_RESTART_GRACE, PendingVote};
 pub use metadata::Metadata;
+pub use peer::reach::{Obstacle, obstacle, wait_for_peers};
 pub use propose::{as_request, in_request};
-#[doc(hidden)]
-pub use quorum::NoQuorum;
-#[doc(hidden)]
+pub use quorum::{LAST_RESORT, LAST_RESORT_DELAY, NoQuorum};
 pub use removal::{NODE_REMOVED, RemovalError};
-#[doc(hidden)]
 pub use restore::{PeerProbe, probe_peer};
-#[doc(hidden)]
-pub use settings::Settings;
-pub use settings::raft_heartbeat;
+pub use settings::{Settings, raft_heartbeat};
+pub use single_node::SURVIVOR_GRACE;
+pub use state_machine::space::{FetchError, space_to_replace};
 pub use status::Status;
-#[doc(hidden)]
 pub use upgrade::{
     finalize::FinalizeError,
     status::{NodeVersions, UpgradeStatus, VersionRange},
 };
 pub use wire::PROTOCOL;
-
-/// For the other crates of the host. Not a stable API.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::health::{
-        LinkProblem, StoreSample, disk_stall, is_cut_off, link_problems, report_store, wants_store_samples,
-    };
-    pub use crate::membership::MAX_RESTART_GRACE;
-    pub use crate::peer::reach::{Obstacle, obstacle, wait_for_peers};
-    pub use crate::quorum::{LAST_RESORT, LAST_RESORT_DELAY};
-    pub use crate::single_node::SURVIVOR_GRACE;
-    pub use crate::state_machine::space::{FetchError, space_to_replace};
-}

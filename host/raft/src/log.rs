@@ -22,40 +22,32 @@ pub trait Log: Send + Sync + 'static {
     /// Why the session ended.
     fn session_end(&self) -> watch::Receiver<Option<RetiredBy>>;
     /// Waits until the metadata archive, if there is one, covers a committed index.
-    #[doc(hidden)]
     fn archive(&self, _index: u64) -> BoxFuture<'_, Result<(), NotArchived>> {
         Box::pin(async { Ok(()) })
     }
     /// Fails if the store has gone back in time, so that its archive no longer covers an archived index.
-    #[doc(hidden)]
     fn confirm_archived(&self, _index: u64) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async { Ok(()) })
     }
     /// Like [`Log::archive`], but the session's separate WAL store suffices. Must not justify a deletion.
-    #[doc(hidden)]
     fn make_restorable(&self, index: u64) -> BoxFuture<'_, Result<(), NotArchived>> {
         self.archive(index)
     }
     /// Waits until a restore can adopt the first open, by `session`, of the stream with this offset lineage.
-    #[doc(hidden)]
     fn archive_creation(&self, _id: StreamId, _session: Session) -> BoxFuture<'_, Result<(), NotArchived>> {
         self.archive(self.view().index())
     }
     /// Has a committed index archived within about a second.
-    #[doc(hidden)]
     fn archive_later(&self, _index: u64) {}
     /// Waits until all observable changes in the local view are restorable.
-    #[doc(hidden)]
     fn archive_observable(&self) -> BoxFuture<'_, Result<(), NotArchived>> {
         Box::pin(async { Ok(()) })
     }
     /// Whether the creation of a stream or offset lineage is known to be restorable.
-    #[doc(hidden)]
     fn is_archived(&self, _id: StreamId) -> bool {
         false
     }
     /// The unreachable voters, if they prevent a quorum.
-    #[doc(hidden)]
     fn no_quorum(&self) -> Option<NoQuorum> {
         None
     }
@@ -68,7 +60,6 @@ pub trait Log: Send + Sync + 'static {
         false
     }
     /// Whether no other process can be serving in place of a single node. Read barriers wait for that.
-    #[doc(hidden)]
     fn holds_generation(&self) -> bool {
         true
     }

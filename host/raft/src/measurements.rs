@@ -1,4 +1,4 @@
-//! Measurements for metrics that [`Status`](crate::Status), which is public API, cannot gain as fields.
+//! Measurements for metrics, beyond those in [`Status`](crate::Status).
 
 use crate::core::MAX_MISSED_HEARTBEATS;
 use crate::{Metadata, membership};
@@ -6,7 +6,6 @@ use headwater_env::HistogramSnapshot;
 use headwater_metadata::NodeId;
 use std::collections::BTreeMap;
 
-#[doc(hidden)]
 impl Metadata {
     /// The time from queuing a command until its outcome or its timeout.
     pub fn proposal_latency(&self) -> HistogramSnapshot {

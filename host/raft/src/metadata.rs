@@ -72,7 +72,6 @@ impl Metadata {
     /// Opens the log, starts the Raft member and starts to serve `transport`, whose identity must come from
     /// [`DataDir::begin_process`]. Bootstraps the cluster after [`DataDir::found`], and joins it if the directory
     /// is new.
-    #[doc(hidden)]
     pub fn open(
         dir: DataDir,
         settings: Settings,
@@ -412,20 +411,17 @@ impl Metadata {
     }
 
     /// Asks every member and live session which cluster versions it supports. Needs no quorum.
-    #[doc(hidden)]
     pub fn upgrade_status(&self) -> BoxFuture<'_, UpgradeStatus> {
         Box::pin(upgrade::status::collect(&self.core))
     }
 
     /// Raises the cluster version to this build's newest, and returns it once the local view has it.
     /// Idempotent. Does not wait for the archive.
-    #[doc(hidden)]
     pub fn finalize_upgrade(&self) -> BoxFuture<'_, Result<u32, FinalizeError>> {
         Box::pin(upgrade::finalize::run(&self.core))
     }
 
     /// The newest peer protocol of this process, to register with.
-    #[doc(hidden)]
     pub fn protocol(&self) -> u32 {
         headwater_metadata::version::to_protocol(self.core.transport.format().max()).into()
     }
@@ -488,19 +484,16 @@ impl Metadata {
     }
 
     /// The transport that this member was opened with.
-    #[doc(hidden)]
     pub fn transport(&self) -> &Transport {
         &self.core.transport
     }
 
     /// The epoch of this process: the one it started with, or just above all that its data directory has used.
-    #[doc(hidden)]
     pub fn process_epoch(&self) -> u64 {
         self.core.epoch()
     }
 
     /// Records a later session's epoch in the data directory, so that the next process starts above it.
-    #[doc(hidden)]
     pub async fn record_epoch(&self, epoch: u64) -> Result<(), DirError> {
         if epoch <= self.core.epoch() {
             return Ok(());
@@ -511,14 +504,12 @@ impl Metadata {
     }
 
     /// Checks that the members that respond now form a quorum without `node`.
-    #[doc(hidden)]
     pub fn check_removal(&self, node: NodeId) -> BoxFuture<'_, Result<(), RemovalError>> {
         Box::pin(removal::check(&self.core, node))
     }
 
     /// Waits until `node` is no longer a Raft member. For this node, waits until the leader confirms its
     /// removal.
-    #[doc(hidden)]
     pub fn wait_removed(&self, node: NodeId) -> BoxFuture<'_, ()> {
         Box::pin(removal::wait(&self.core, node))
     }
@@ -531,14 +522,12 @@ impl Metadata {
 
     /// Tells the other members that this process stops on purpose, and passes its vote to a learner if there is
     /// one. Call it before [`Metadata::shutdown`].
-    #[doc(hidden)]
     pub fn announce_stop(&self) -> BoxFuture<'_, ()> {
         let session = *self.proposer.session().borrow();
         Box::pin(membership::announce_stop(&self.core, session))
     }
 
     /// The nodes that are Raft members, have a session, or have a WAL to recover. All others have departed.
-    #[doc(hidden)]
     pub fn present_nodes(&self) -> BTreeSet<NodeId> {
         membership::present_nodes(&self.core)
     }
@@ -550,7 +539,6 @@ impl Metadata {
     }
 
     /// The first step of [`Metadata::shutdown`]: gives up the leadership, and the vote if the others need that.
-    #[doc(hidden)]
     pub fn step_down(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             if self.core.fatal.get().is_none() {

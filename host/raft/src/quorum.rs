@@ -71,14 +71,12 @@ pub struct NoQuorum(pub BTreeSet<NodeId>);
 
 impl Metadata {
     /// The unreachable voters, if they prevent a quorum. `None` during an ordinary election.
-    #[doc(hidden)]
     pub fn no_quorum(&self) -> Option<NoQuorum> {
         let missing = self.core.quorum.lock().missing.clone();
         missing.filter(|_| !self.core.has_quorum())
     }
 
     /// Whether all voters run and still elect no leader, so that starting another node cannot help.
-    #[doc(hidden)]
     pub fn is_stuck(&self) -> bool {
         let since = self.core.quorum.lock().stuck_since;
         since.is_some_and(|since| self.core.env.clock.monotonic() >= since + ELECTION_TIMEOUT)

@@ -66,7 +66,6 @@ pub async fn probe_peer(env: &Env, cluster: ClusterId, secret: &[u8], address: &
     }
 }
 
-#[doc(hidden)]
 impl DataDir {
     /// Whether a node or a restore has used `path`.
     pub fn exists_at(env: &Env, path: &Path) -> bool {

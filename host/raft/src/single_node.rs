@@ -48,7 +48,6 @@ impl Core {
     }
 }
 
-#[doc(hidden)]
 impl Metadata {
     /// Whether this is the only node, which a later process may restore at any time.
     pub fn is_single_node(&self) -> bool {

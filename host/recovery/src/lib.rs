@@ -8,6 +8,6 @@ pub mod standby;
 pub mod starts;
 pub mod verify;
 
-pub use headwater_raft::internal::SURVIVOR_GRACE;
+pub use headwater_raft::SURVIVOR_GRACE;
 pub use restore::{Loss, Reporter, Restore, RestoreBlocked, RestoreOptions, auto};
 pub use resume::find_unknown_changes;

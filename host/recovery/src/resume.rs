@@ -8,7 +8,7 @@ use anyhow::Result;
 use bytes::Bytes;
 use headwater_metadata::{NodeId, Session, State};
 use headwater_node_archive::Archiver;
-use headwater_store::internal::Stores;
+use headwater_store::Stores;
 use headwater_store::recover::Replayed;
 use headwater_store::wal::METADATA_STREAM;
 

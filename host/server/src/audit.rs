@@ -2,8 +2,7 @@
 
 use crate::Components;
 use headwater_node_archive::{Archiver, LostObject, Scrub};
-use headwater_store::Generation;
-use headwater_store::internal::IdObject;
+use headwater_store::{Generation, IdObject};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;

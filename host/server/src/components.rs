@@ -17,7 +17,7 @@ use headwater_node_tls::Certificate;
 use headwater_node_transport::Resolver;
 use headwater_policy::Policies;
 use headwater_raft::Metadata;
-use headwater_store::internal::Stores;
+use headwater_store::Stores;
 use std::sync::Arc;
 use tokio::sync::watch;
 

@@ -73,7 +73,7 @@ pub fn switch(text: &str) -> Result<bool, &'static str> {
 
 /// Turns a directory path or libpq's keywords into a URL. Rejects credentials, and what a bucket would ignore.
 pub fn store_url(text: &str) -> Result<String> {
-    if let Some(url) = headwater_store::internal::postgres_url_of_keywords(text) {
+    if let Some(url) = headwater_store::postgres_url_of_keywords(text) {
         return store_url(&url);
     }
     let first = Path::new(text).components().next();

@@ -14,7 +14,7 @@ use headwater_node_stream::{Flow, FlowKey, StreamLoad, Streams};
 use headwater_node_subscriptions::Subscriptions;
 use headwater_policy::{ClassFilter, ClassReport, Failure, Findings, Policies, ShadowVerdict};
 use headwater_raft::Metadata;
-use headwater_store::internal::Stores;
+use headwater_store::Stores;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use futures_util::future::{Shared, join};
 use headwater_env::{BoxFuture, Env};
 use headwater_node_api::Exit;
 use headwater_raft::{DirError, Fatal, StartError};
-use headwater_store::internal::Stores;
+use headwater_store::Stores;
 use std::time::Duration;
 
 /// A process that is replaced this soon after it has replaced another may be one of two under a supervisor.

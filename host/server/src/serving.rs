@@ -20,8 +20,9 @@ use headwater_node_archive::Archiver;
 use headwater_node_control as control;
 use headwater_node_recovery::standby::{Declaration, highest_epoch};
 use headwater_node_stream::Streams;
-use headwater_raft::internal::{StoreSample, report_store, wait_for_peers};
-use headwater_raft::{ConsistencyStatus, Fatal, STORE_FAILS, StoreHealth};
+use headwater_raft::{
+    ConsistencyStatus, Fatal, STORE_FAILS, StoreHealth, StoreSample, report_store, wait_for_peers,
+};
 use headwater_store::StoreError;
 use headwater_store::cache::BlockCache;
 use std::collections::BTreeMap;

@@ -49,7 +49,6 @@ pub async fn orphans(
 }
 
 /// Like [`orphans`], but only among the objects with a higher number than `after`.
-#[doc(hidden)]
 pub async fn orphans_after(
     store: &Store,
     session: Session,
@@ -67,7 +66,6 @@ pub async fn orphans_after(
 }
 
 /// Lists the node's sessions that have data objects, without listing the objects. Does not retry after a timeout.
-#[doc(hidden)]
 pub async fn sessions(store: &Store, node: NodeId) -> Result<Vec<Session>, StoreError> {
     let prefix = layout::data_of_node(node);
     let list = || async {

@@ -4,12 +4,11 @@
 //! what this process has computed, never input or stored bytes.
 
 /// Like `assert!`, but aborts the process.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! invariant {
     ($holds:expr, $($message:tt)+) => {
         if !$holds {
-            let _abort = $crate::internal::AbortOnPanic;
+            let _abort = $crate::AbortOnPanic;
             panic!($($message)+);
         }
     };

@@ -11,31 +11,26 @@ pub fn cluster() -> Path {
 }
 
 /// The object that marks a separate WAL store. It holds the id of the cluster's main store.
-#[doc(hidden)]
 pub fn wal_store_owner() -> Path {
     Path::from("wal-store")
 }
 
 /// The object that holds the Raft cluster id after the `number`-th restore.
-#[doc(hidden)]
 pub fn generation(number: u64) -> Path {
     if number == 0 { cluster() } else { Path::from(format!("generations/{number}")) }
 }
 
 /// Prefix of all generations after the first.
-#[doc(hidden)]
 pub fn generations() -> Path {
     Path::from("generations")
 }
 
 /// Prefix of all metadata archives.
-#[doc(hidden)]
 pub fn archives() -> Path {
     Path::from("meta")
 }
 
 /// Prefix of one generation's metadata archive.
-#[doc(hidden)]
 pub fn archive(cluster: u128) -> Path {
     Path::from(format!("{}/{cluster:032x}", archives()))
 }
@@ -61,37 +56,31 @@ pub fn all_reached() -> Path {
 }
 
 /// An entry of a backup's journal. Entry 0 exists in every store that a backup was written to.
-#[doc(hidden)]
 pub fn backup_entry(number: u64) -> Path {
     backup_journal().join(format!("{number:020}"))
 }
 
 /// Prefix of a backup's journal.
-#[doc(hidden)]
 pub fn backup_journal() -> Path {
     Path::from("backup/journal")
 }
 
 /// The metadata snapshot written by a backup run.
-#[doc(hidden)]
 pub fn backup_state(run: u64) -> Path {
     backup_states().join(format!("{run:020}"))
 }
 
 /// Prefix of a backup's metadata snapshots.
-#[doc(hidden)]
 pub fn backup_states() -> Path {
     Path::from("backup/states")
 }
 
 /// Prefix of all data objects.
-#[doc(hidden)]
 pub fn all_data() -> Path {
     Path::from("data")
 }
 
 /// Prefix of all WAL objects.
-#[doc(hidden)]
 pub fn all_wals() -> Path {
     Path::from("wal")
 }
@@ -170,7 +159,6 @@ pub fn parse_reached(path: &Path) -> Option<LogPoint> {
 }
 
 /// Parses the key of a generation after the first.
-#[doc(hidden)]
 pub fn parse_generation(path: &Path) -> Option<u64> {
     let number = path.as_ref().strip_prefix("generations/")?.parse().ok()?;
     (generation(number) == *path).then_some(number)

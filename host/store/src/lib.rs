@@ -33,7 +33,6 @@ mod metrics;
 pub mod object;
 mod postgres;
 pub mod recover;
-#[doc(hidden)]
 pub mod redact;
 mod request;
 pub mod store;
@@ -41,34 +40,22 @@ pub mod tail;
 pub mod testing;
 pub mod wal;
 
-#[doc(hidden)]
+pub use backend::database::{Database, Server, server_changed};
+pub use format::checksum::crc32c_append;
+pub use invariant::AbortOnPanic;
 pub use memory::MemoryBudget;
+pub use memory::budget::Budget;
 pub use metrics::counters::{CounterSnapshot, Counters};
-#[doc(hidden)]
-pub use metrics::health::StoreCondition;
-#[doc(hidden)]
+pub use metrics::health::{StoreCondition, time_write};
 pub use metrics::stats::RequestStats;
-#[doc(hidden)]
+pub use postgres::fuzz::{connection_string as fuzz_postgres_url, password_file as fuzz_password_file};
+pub use postgres::{is_url as is_postgres_url, url_of_keywords as postgres_url_of_keywords};
+pub use request::listing::Listing;
 pub use store::generation::Generation;
+pub use store::id_object::{IdObject, resembles_id};
+pub use store::set::{StoreOpener, Stores};
 pub use store::{Kind, Store, StoreError};
+pub use wal::erase::{CutError, cut_wal, is_wal_erased};
+pub use wal::pacer::Pacer;
+pub use wal::writer::{TrimmedGroups, is_wal_idle, look_for_seal, wal_started};
 pub use wal::{Permit, Record, Sink, Ticket, Wal, WalError, WalSettings};
-
-/// For the other crates of the workspace. Not a stable API.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::backend::database::{Database, Server, server_changed};
-    pub use crate::format::checksum::crc32c_append;
-    pub use crate::invariant::AbortOnPanic;
-    pub use crate::memory::budget::Budget;
-    pub use crate::metrics::health::time_write;
-    pub use crate::postgres::fuzz::{
-        connection_string as fuzz_postgres_url, password_file as fuzz_password_file,
-    };
-    pub use crate::postgres::{is_url as is_postgres_url, url_of_keywords as postgres_url_of_keywords};
-    pub use crate::request::listing::Listing;
-    pub use crate::store::id_object::{IdObject, resembles_id};
-    pub use crate::store::set::{StoreOpener, Stores};
-    pub use crate::wal::erase::{CutError, cut_wal, is_wal_erased};
-    pub use crate::wal::pacer::Pacer;
-    pub use crate::wal::writer::{TrimmedGroups, is_wal_idle, look_for_seal, wal_started};
-}

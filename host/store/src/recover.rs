@@ -56,7 +56,6 @@ pub fn replay<'a>(store: &'a Store, log: &SealedLog) -> BoxStream<'a, Replayed> 
 
 /// Like [`replay`], but fails at an unsupported format version. Sealing misses one if the store briefly
 /// reported the object as absent.
-#[doc(hidden)]
 pub fn try_replay<'a>(store: &'a Store, log: &SealedLog) -> BoxStream<'a, Result<Replayed, StoreError>> {
     let log = *log;
     let convert = move |(read, held): (Read, _)| match read {

@@ -196,7 +196,6 @@ impl Tail {
     }
 
     /// Like [`Tail::read`], but copies the bytes into one buffer.
-    #[doc(hidden)]
     pub fn copy(&self, from: Position, to: Position) -> Option<Bytes> {
         let inner = self.inner.lock();
         let len = to.min(inner.end).0.saturating_sub(from.0) as usize;
@@ -204,7 +203,6 @@ impl Tail {
     }
 
     /// Returns the piece that contains `at`, and the offset of `at` in it.
-    #[doc(hidden)]
     pub fn record_at(&self, at: Position) -> Option<(Bytes, usize)> {
         let inner = self.inner.lock();
         let (bytes, range) = inner.slices(at, Position(at.0 + 1)).next()?;

@@ -18,7 +18,6 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// For tests that count requests on a real clock, where a busy machine would cause hedges.
-#[doc(hidden)]
 pub fn allow_hedges(store: &crate::Store, is_allowed: bool) {
     store.hedging().is_off.store(!is_allowed, std::sync::atomic::Ordering::Relaxed);
 }
@@ -130,7 +129,6 @@ pub struct Faults(Arc<Mutex<Plan>>);
 
 impl Faults {
     /// All requests so far. Unlike [`Faults::asked`], counts a bulk delete once.
-    #[doc(hidden)]
     pub fn requests(&self) -> u64 {
         let others: u64 = [Op::Put, Op::Get, Op::List].map(|op| self.asked(op)).iter().sum();
         others + self.0.lock().delete_requests
@@ -157,7 +155,6 @@ impl Faults {
     }
 
     /// Refuses to read the objects below a prefix, as S3 does for those in Glacier, until [`Faults::clear`].
-    #[doc(hidden)]
     pub fn archive(&self, prefix: &str) {
         self.0.lock().archived = Some(prefix.to_owned());
     }
@@ -172,7 +169,6 @@ impl Faults {
     }
 
     /// Makes each `keys` keys of a listing a request of its own, which takes `latency`.
-    #[doc(hidden)]
     pub fn paginate(&self, keys: usize, latency: Duration) {
         self.0.lock().pages = Some((keys, latency));
     }

@@ -44,19 +44,13 @@ pub use lifecycle::release::TransferOutcome;
 pub use lifecycle::step::{has_to_be_placed, may_revive};
 pub use load::StreamLoad;
 pub use log::Log;
-#[doc(hidden)]
 pub use losses::LostData;
-#[doc(hidden)]
 pub use maintenance::planner::Planner as CompactionPlanner;
 pub use maintenance::{erase, relocate};
-#[doc(hidden)]
 pub use read::attached::{Attachment, NewBytes};
 pub use read::freshness::Lease;
-#[doc(hidden)]
 pub use read::history::{HistoryError, Selection};
-#[doc(hidden)]
 pub use settings::Settings;
-#[doc(hidden)]
 pub use traffic::{CountedReader, Flow, FlowKey, TRAFFIC_WINDOW};
 pub use write::uncommitted::DurableEnd;
 pub use write::{checkpoint, tail};
@@ -65,11 +59,10 @@ use headwater_env::task::spawn_critical;
 use headwater_env::{BoxFuture, Env, add};
 use headwater_metadata::decision::PlacementCause;
 use headwater_metadata::{Digest, Interest, NodeId, Position, Session, StreamId};
-use headwater_store::Wal;
 use headwater_store::cache::BlockCache;
-use headwater_store::internal::{Budget, Stores};
 use headwater_store::object::{CheckpointReader, Keys};
 use headwater_store::tail::TailBudget;
+use headwater_store::{Budget, Stores, Wal};
 use lifecycle::acquire::Openers;
 use lifecycle::evict::Evictor;
 use lifecycle::idle::IdleRelease;
@@ -135,7 +128,6 @@ struct Inner {
 }
 
 /// The dependencies of [`Streams`].
-#[doc(hidden)]
 pub struct Parts {
     /// The replicated metadata, with the session registered.
     pub log: Arc<dyn Log>,
@@ -155,7 +147,6 @@ pub struct Parts {
 
 impl Streams {
     /// Starts the session's write-ahead log and background tasks. Call once per session, after registering it.
-    #[doc(hidden)]
     pub fn spawn(parts: Parts, settings: Settings) -> Streams {
         let Parts { log, stores, cache, session, nonce, env, lease } = parts;
         let signal = Arc::new(CommitSignal::default());
@@ -212,13 +203,11 @@ impl Streams {
     }
 
     /// Whether the shared store has recently rejected a write for lack of space.
-    #[doc(hidden)]
     pub fn is_store_full(&self) -> bool {
         self.inner.stores.main.is_full()
     }
 
     /// Registers a stream, or finds it with the same configuration.
-    #[doc(hidden)]
     pub fn create(&self, create: Create) -> BoxFuture<'_, Result<Created, StreamError>> {
         Box::pin(self.inner.create(create))
     }
@@ -226,7 +215,6 @@ impl Streams {
     /// Appends a record and waits until it is durable.
     ///
     /// `placed` is called once the record has its place in the stream and in the WAL, before it is durable.
-    #[doc(hidden)]
     pub fn append<'a>(
         &'a self,
         stream: StreamId,
@@ -252,7 +240,6 @@ impl Streams {
     }
 
     /// Like [`Streams::read`], for a reader that will go on to follow the stream.
-    #[doc(hidden)]
     pub fn read_live(
         &self,
         stream: StreamId,
@@ -275,14 +262,12 @@ impl Streams {
     }
 
     /// A cheaper way to follow a stream, if it is open on this node.
-    #[doc(hidden)]
     pub fn attach(&self, stream: StreamId) -> Option<Attachment> {
         Attachment::new(&self.inner, stream)
     }
 
     /// Deletes the data before `start`, a position in the offset lineage `lineage`. Returns the first retained
     /// position.
-    #[doc(hidden)]
     pub fn trim(
         &self,
         stream: StreamId,
@@ -293,7 +278,6 @@ impl Streams {
     }
 
     /// Deletes the stream. With a `tail`, it fails with `NotExpected` unless the stream ends there.
-    #[doc(hidden)]
     pub fn delete(&self, stream: StreamId, tail: Option<Position>) -> BoxFuture<'_, Result<(), StreamError>> {
         Box::pin(self.inner.delete(stream, tail))
     }
@@ -326,7 +310,6 @@ impl Streams {
     }
 
     /// Releases some of the least recently used streams soon, because a node is low on memory.
-    #[doc(hidden)]
     pub fn release_idle(&self) {
         self.idle.request_memory();
     }
@@ -347,7 +330,6 @@ impl Streams {
     }
 
     /// The sessions that are being recovered here, with the time since each recovery last advanced.
-    #[doc(hidden)]
     pub fn recoveries(&self) -> std::collections::BTreeMap<Session, Duration> {
         self.inner.recoveries()
     }
@@ -359,7 +341,6 @@ impl Streams {
     }
 
     /// Starts to commit the durable records without waiting for a trigger.
-    #[doc(hidden)]
     pub fn request_commit(&self) {
         self.inner.signal.request();
     }
@@ -371,7 +352,6 @@ impl Streams {
     }
 
     /// Drops some of the runs that large trims and deletions have left. Returns false if there are none.
-    #[doc(hidden)]
     pub fn drop_runs(&self) -> BoxFuture<'_, Result<bool, StreamError>> {
         Box::pin(self.maintenance.drop_runs())
     }

@@ -82,7 +82,6 @@ impl Streams {
 
     /// The time until the next multiple of `interval` in cluster time that is at least half of it away. Nodes
     /// that sample together give a request the same weight, so that their rates can be subtracted.
-    #[doc(hidden)]
     pub fn until_next_sample(&self, interval: Duration) -> Duration {
         let late = Duration::from_millis((u128::from(self.inner.wall_ms()) % interval.as_millis()) as u64);
         if late > interval / 2 { interval * 2 - late } else { interval - late }

@@ -7,8 +7,7 @@
 use headwater_env::{Backoff, Env};
 use headwater_metadata::{Command, LogPoint, Outcome};
 use headwater_raft::{BoxError, NoQuorum, ProposeError};
-use headwater_store::Store;
-use headwater_store::internal::Stores;
+use headwater_store::{Store, Stores};
 use std::time::Duration;
 
 #[doc(inline)]
@@ -20,7 +19,6 @@ pub use headwater_raft::Log;
 /// Archives the view and advances the store's GC watermark, so that neither a restore nor a node runs on older
 /// metadata. The main store is pinned to a server whose archive has the view, because a replica that is promoted
 /// without it still needs the objects.
-#[doc(hidden)]
 pub async fn prepare_deletion(log: &dyn Log, stores: &Stores) -> Option<Stores> {
     let reached = log.reached()?;
     match advance_watermark(log, &stores.main, reached).await {
@@ -42,7 +40,6 @@ async fn advance_watermark(log: &dyn Log, store: &Store, reached: LogPoint) -> R
 }
 
 /// Runs `operation`, and cancels it if the quorum is found to be lost after `grace`. It may still take effect.
-#[doc(hidden)]
 pub async fn unless_no_quorum<T>(
     log: &dyn Log,
     env: &Env,

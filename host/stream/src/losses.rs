@@ -32,7 +32,6 @@ struct Entry {
 }
 
 /// A run or checkpoint that a stream needs and the store has lost.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LostData {
@@ -135,7 +134,6 @@ impl Losses {
     }
 }
 
-#[doc(hidden)]
 impl Streams {
     /// The lost data that this session has come across, by stream and position.
     pub fn lost_data(&self) -> Vec<LostData> {

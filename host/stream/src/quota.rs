@@ -51,7 +51,6 @@ struct CommittedUsage {
 pub struct Accounts(Option<Arc<[Arc<Account>]>>);
 
 /// Whether a full quota refuses an append. Its bytes count either way.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Enforcement {
     /// A client's append.

@@ -45,7 +45,6 @@ use webhook::Sender;
 
 /// The method of a peer request that appends a wake event, from cluster version 16. It needs no credential. The
 /// frontend never forwards it, so clients cannot send one.
-#[doc(hidden)]
 pub const WAKE_METHOD: &str = "HEADWATER-WAKE";
 
 /// Maximum durable ends in one command.
@@ -263,7 +262,6 @@ impl Subscriptions {
     }
 
     /// Changes the settings of a subscription, and returns it. Needs cluster version 21.
-    #[doc(hidden)]
     pub async fn change(
         &self,
         root: &str,
@@ -420,7 +418,6 @@ impl Subscriptions {
     }
 
     /// Whether, by the local view, `token` was issued to a worker of this subscription. It may have expired.
-    #[doc(hidden)]
     pub fn is_worker_token(&self, root: &str, name: &str, token: &str) -> bool {
         let view = self.inner.log.view();
         let subscription = view.subscription_by_name(root, name);

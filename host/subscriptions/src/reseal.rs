@@ -13,7 +13,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Subscriptions {
     /// Encrypts the signing key with the primary secret, if needed.
-    #[doc(hidden)]
     pub fn reseal_key(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             if let Err(why) = self.try_reseal_key().await {
@@ -36,7 +35,6 @@ impl Subscriptions {
     }
 
     /// Repeats [`Subscriptions::reseal_key`] until the future is dropped.
-    #[doc(hidden)]
     pub fn keep_key_sealed(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while self.inner.keys.is_rotating() {

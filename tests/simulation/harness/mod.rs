@@ -62,7 +62,7 @@ use headwater_node_server::NodeError;
 use headwater_node_server::compat::Parts;
 use headwater_node_server::config::ServeConfig;
 use headwater_node_server::secret::Variables;
-use headwater_store::internal::Stores;
+use headwater_store::Stores;
 use headwater_store::testing::Faults;
 use object_store::memory::InMemory;
 use remote_store::RemoteStore;

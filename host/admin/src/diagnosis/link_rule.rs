@@ -3,7 +3,7 @@
 use super::text::warning;
 use headwater_metadata::NodeId;
 use headwater_node_peer::Finding;
-use headwater_raft::internal::LinkProblem;
+use headwater_raft::LinkProblem;
 
 /// Each remedy names the peer, so that only findings about the same peer are merged.
 pub fn finding((peer, problem): (NodeId, LinkProblem)) -> Finding {

@@ -84,7 +84,6 @@ impl Controller {
 impl Movement {
     /// How long deleted data may have remained, and what holds this node's erasure up. `None` below cluster
     /// version 18, which does not record erasures.
-    #[doc(hidden)]
     pub fn erasure_age(&self, view: &View, now_ms: u64) -> Option<(Duration, Vec<String>)> {
         if view.version() < V18 {
             return None;

@@ -16,7 +16,6 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Frontend {
     /// Restarts the waits of close timers whenever credentials cannot be checked. Returns only with `--auth none`.
-    #[doc(hidden)]
     pub fn report_auth_outages(&self) -> BoxFuture<'static, ()> {
         Box::pin(report(self.shared.clone()))
     }

@@ -2,7 +2,7 @@
 
 use super::slow::{SlowClients, Watch};
 use headwater_env::Env;
-use headwater_store::internal::Budget;
+use headwater_store::Budget;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

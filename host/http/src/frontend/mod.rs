@@ -128,32 +128,27 @@ impl Frontend {
     }
 
     /// Sets what decides the responses to probes. Only the first call has an effect.
-    #[doc(hidden)]
     pub fn set_probe_check(&self, check: ProbeCheck) {
         self.shared.probe_check.get_or_init(|| check);
     }
 
     /// The routes that do not depend on this node.
-    #[doc(hidden)]
     pub fn process_routes(&self) -> &ProcessRoutes {
         &self.shared.process
     }
 
     /// Reports that `used` of `limit` bytes are in use, besides the resident pages of the `executable`. Call it often,
     /// because it also reclaims memory from slow clients.
-    #[doc(hidden)]
     pub fn sample_memory(&self, used: u64, executable: u64, limit: u64) {
         self.shared.sample_memory(used, executable, limit);
     }
 
     /// The counters of what the node does to stay within its memory limit.
-    #[doc(hidden)]
     pub fn capacity_counters(&self) -> CapacityCounterSnapshot {
         self.shared.capacity.counters.snapshot()
     }
 
     /// What the node has refused recently because it was full.
-    #[doc(hidden)]
     pub fn overload(&self) -> Overload {
         self.shared.overload()
     }
@@ -174,31 +169,26 @@ impl Frontend {
     }
 
     /// The authentication counters, which are zero with `--auth none`.
-    #[doc(hidden)]
     pub fn auth_counters(&self) -> headwater_node_auth::CounterSnapshot {
         self.shared.auth.as_ref().map(|auth| auth.counters()).unwrap_or_default()
     }
 
     /// The counters of the reads behind live readers.
-    #[doc(hidden)]
     pub fn fanout_counters(&self) -> crate::FanoutCounterSnapshot {
         self.shared.audiences.counters.snapshot()
     }
 
     /// The trace counters, if traces are on.
-    #[doc(hidden)]
     pub fn trace_counters(&self) -> Option<headwater_node_traces::CounterSnapshot> {
         self.shared.tracer.as_ref().map(Tracer::counters)
     }
 
     /// The request totals.
-    #[doc(hidden)]
     pub fn traffic(&self) -> Traffic {
         self.shared.stats.traffic(self.shared.counters.requests.load(Relaxed))
     }
 
     /// The request latencies, always with the same labels.
-    #[doc(hidden)]
     pub fn latencies(&self) -> Vec<RequestLatency> {
         self.shared.stats.latencies()
     }

@@ -22,7 +22,6 @@ impl Apply<'_> {
     }
 }
 
-#[doc(hidden)]
 impl State {
     /// Applies a first `Open` that the archive lacks, given that the WAL of `session` has a record of the stream at
     /// epoch 1. That proves the committed `Open`, so placement is not checked again.

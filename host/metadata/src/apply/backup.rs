@@ -15,7 +15,6 @@ use std::io;
 const MIN_ID_GAP: u64 = 1 << 40;
 const PAGE_STREAMS: usize = if cfg!(test) { 2 } else { 10_000 };
 
-#[doc(hidden)]
 impl State {
     /// Commits `tails` and removes all sessions, so that the state depends on no WAL. Each run must start at
     /// the end of its stream.

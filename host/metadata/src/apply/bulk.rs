@@ -6,7 +6,6 @@
 use crate::model::{Run, Stream, StreamId, SubscriptionId};
 use crate::state::State;
 
-#[doc(hidden)]
 impl State {
     /// Adds closed streams, which get the next ids. The subscription has read each to its end.
     pub fn add_read_streams(&mut self, streams: Vec<(Stream, Vec<Run>)>, subscription: SubscriptionId) {

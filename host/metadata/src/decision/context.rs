@@ -190,7 +190,6 @@ pub fn group_prefix(name: &str, returned: &str) -> Result<Arc<str>, Arc<str>> {
     }
 }
 
-#[doc(hidden)]
 impl State {
     /// The optional inputs of the active policy. None below cluster version 16.
     pub fn inputs(&self, placement: &dyn Placement) -> Inputs {

@@ -54,7 +54,6 @@ impl State {
     }
 }
 
-#[doc(hidden)]
 impl State {
     /// Chooses among `candidates` or refuses, with the context that the replicated state gives.
     pub fn decide(
@@ -378,7 +377,6 @@ fn native(candidates: &[Candidate], failed: bool, reason: &str) -> Decision {
 
 impl Ownership {
     /// The node that has the stream or had it last.
-    #[doc(hidden)]
     pub fn last_node(self) -> Option<NodeId> {
         match self {
             Ownership::Unplaced => None,

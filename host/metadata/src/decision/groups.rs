@@ -109,13 +109,11 @@ fn destination(ownership: Ownership, transfer: Option<Transfer>) -> Option<NodeI
 
 impl Stream {
     /// The node that has the stream placed or open once a pending transfer completes.
-    #[doc(hidden)]
     pub fn destination(&self) -> Option<NodeId> {
         destination(self.ownership, self.transfer)
     }
 }
 
-#[doc(hidden)]
 impl State {
     /// The stream named `prefix` and all streams below it, with or without an owner. A policy may put some of them
     /// in another group or in none.

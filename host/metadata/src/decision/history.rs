@@ -92,7 +92,6 @@ impl History {
     }
 }
 
-#[doc(hidden)]
 impl State {
     /// The recent decisions about a stream, oldest first. Includes a pending transfer. Empty at version 14.
     pub fn history(&self, stream: StreamId) -> &[Event] {
@@ -107,7 +106,6 @@ impl State {
     }
 
     /// Discards approvals, groups and history that may not be the policy's own.
-    #[doc(hidden)]
     pub fn clear_decisions(&mut self) {
         self.approvals = Table::new();
         self.groups = Groups::new();

@@ -26,10 +26,8 @@ use std::sync::Arc;
 /// Size limit of a reason, in bytes.
 pub const MAX_REASON: usize = 200;
 /// How the message of a fuel fault starts. Below cluster version 16, a reason has nothing after it.
-#[doc(hidden)]
 pub const OUT_OF_FUEL: &str = "out of fuel";
 /// The reason that is recorded when a node opens a stream that no placement gave it.
-#[doc(hidden)]
 pub const OPENED_BY_RECEIVER: &str = "opened by the node that received the request";
 
 /// Why a stream needs a decision.

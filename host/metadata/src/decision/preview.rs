@@ -8,7 +8,6 @@ use crate::view::View;
 use imbl::{OrdMap, OrdSet};
 use std::sync::Arc;
 
-#[doc(hidden)]
 impl State {
     /// A view in which `policy` has just been activated. Its cost does not depend on the number of streams.
     pub fn with_policy(&self, policy: Digest, settings: Settings) -> View {

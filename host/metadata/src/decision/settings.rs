@@ -137,7 +137,6 @@ impl Deployment {
     }
 }
 
-#[doc(hidden)]
 impl State {
     /// The settings of the active policy.
     pub fn policy_settings(&self) -> &Settings {

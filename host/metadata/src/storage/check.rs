@@ -49,7 +49,6 @@ fn hash(value: impl Hash) -> u64 {
 
 impl State {
     /// Stops as a failed read does, unless all rows are intact. Call it before this state replaces another copy. Blocks.
-    #[doc(hidden)]
     pub fn verify_rows(&self) {
         if self.storage.base.is_some()
             && let Err(error) = self.check_rows()
@@ -60,7 +59,6 @@ impl State {
 
     /// Stops as a failed read does if references to objects are missing. Call it before deleting an object that this
     /// state does not [account for](State::accounts_for). Blocks.
-    #[doc(hidden)]
     pub fn verify_references(&self) {
         let is_small = self.streams.tally().len + self.derived.runs.count <= MAX_SMALL_STATE;
         // The upgrade computes the sum from the rows, which may be outdated already. A view from before has no sum.

@@ -91,7 +91,6 @@ impl Flushed {
     }
 }
 
-#[doc(hidden)]
 impl State {
     /// The number of entries in memory that a flush would free.
     pub fn pending_rows(&self) -> usize {

@@ -144,7 +144,6 @@ impl State {
     }
 
     /// Opens the state that was flushed to a base. It reads only the streams that are in use.
-    #[doc(hidden)]
     pub fn open(base: Arc<dyn Base>) -> Result<State, DecodeError> {
         catch_failure(|| {
             let version = base.get(&head_key(VERSION)).and_then(|bytes| bytes.try_into().ok());

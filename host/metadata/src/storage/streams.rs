@@ -296,7 +296,6 @@ impl State {
     }
 }
 
-#[doc(hidden)]
 impl State {
     /// Whether [`State::trim_cache`] has work to do.
     pub fn cache_is_over_capacity(&self) -> bool {

@@ -92,7 +92,6 @@ pub enum Subscribe {
         known: u64,
     },
     /// Changes the settings of a subscription. Its cursors and its wake stay.
-    #[doc(hidden)]
     Change {
         /// The subscription.
         subscription: SubscriptionId,
@@ -102,7 +101,6 @@ pub enum Subscribe {
 }
 
 /// New settings for a subscription. Those that are `None` stay as they are.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubscriptionChange {
     /// The URL of its webhook.
@@ -116,7 +114,6 @@ pub struct SubscriptionChange {
 }
 
 /// A change of a description. MessagePack could not tell the values of a nested `Option` apart.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DescriptionChange {
     /// Replaces it.

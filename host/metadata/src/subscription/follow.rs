@@ -207,20 +207,17 @@ impl State {
     }
 
     /// The ids of the unread streams, from `first` on.
-    #[doc(hidden)]
     pub fn unread_from(&self, id: SubscriptionId, first: StreamId) -> impl Iterator<Item = StreamId> {
         let unread = self.derived.following.unread.get(&id).into_iter();
         unread.flat_map(move |unread| unread.range(first..)).map(|(id, _)| id)
     }
 
     /// The highest id of an unread stream.
-    #[doc(hidden)]
     pub fn last_unread(&self, id: SubscriptionId) -> Option<StreamId> {
         self.derived.following.unread.get(&id)?.range_back(..).next().map(|(id, _)| id)
     }
 
     /// The followed streams among the linked ones and the first `scanned` that a pattern may match.
-    #[doc(hidden)]
     pub fn first_followed<'a>(
         &'a self,
         interest: &'a Interest,

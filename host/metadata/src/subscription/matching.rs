@@ -28,7 +28,6 @@ impl Interest {
     }
 }
 
-#[doc(hidden)]
 impl State {
     /// Whether the interest of an existing subscription follows the stream with this stored name.
     pub fn follows(&self, interest: &Interest, name: &str) -> bool {

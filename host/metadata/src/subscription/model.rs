@@ -154,7 +154,6 @@ impl Wake {
     }
 
     /// Like [`Wake::has_outlived`], given whether the name is followed.
-    #[doc(hidden)]
     pub fn has_outlived_name(&self, is_followed: bool, now: Option<&Stream>) -> bool {
         match now {
             Some(stream) if is_followed => stream.id >= self.newer,
@@ -221,7 +220,6 @@ impl Cursors {
     }
 
     /// Whether a stream is older than the subscription and has had no data since, so that it needs no cursor.
-    #[doc(hidden)]
     pub fn is_implicit(&self, stream: StreamId) -> bool {
         stream < self.first_new && self.get(stream).is_none()
     }

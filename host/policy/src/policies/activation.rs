@@ -45,7 +45,6 @@ impl Policies {
     }
 }
 
-#[doc(hidden)]
 impl Policies {
     /// Routes with this policy from now on. Requests in flight finish on the previous one. Blocks unless the
     /// configuration is cached.

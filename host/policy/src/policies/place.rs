@@ -345,7 +345,6 @@ pub struct Planner<'a>(pub &'a Policies);
 
 impl Planner<'_> {
     /// Whether compilation of the active policy has finished. Until then, refusals are not the policy's own.
-    #[doc(hidden)]
     pub fn is_ready(&self, state: &State) -> bool {
         let is_compiled = |digest| self.0.find(digest).is_some_and(|entry| entry.compiled.get().is_some());
         state.asked_policy().is_none_or(|policy| is_compiled(policy.digest))

@@ -31,7 +31,6 @@ pub struct RouteOutcome {
 impl Policies {
     /// Decides where a request goes. Never blocks, and may return a cached result. `is_node` reports whether a
     /// node exists.
-    #[doc(hidden)]
     pub fn route(&self, input: RouteRequest<'_>, is_node: impl Fn(NodeId) -> bool) -> RouteOutcome {
         let native = || Action::Route(native_route(input.here, input.ownership));
         let active = self.active.load();
@@ -84,7 +83,6 @@ impl Policies {
     }
 
     /// Reports the final action for a request to the shadow policy, and records it in the request's class.
-    #[doc(hidden)]
     pub fn routed(
         &self,
         operation: Operation,
@@ -102,7 +100,6 @@ impl Policies {
     }
 
     /// Records what the node has done with a request in the request's class.
-    #[doc(hidden)]
     pub fn record_request(
         &self,
         operation: Operation,
@@ -115,7 +112,6 @@ impl Policies {
     }
 
     /// Reports the active policy's action for a request to the shadow policy.
-    #[doc(hidden)]
     pub fn shadow_request(
         &self,
         operation: Operation,
@@ -137,19 +133,16 @@ impl Policies {
     }
 
     /// The number of requests that routing has rejected.
-    #[doc(hidden)]
     pub fn rejections(&self) -> u64 {
         self.counters.rejections.load(Relaxed)
     }
 
     /// Whether the active policy sees requests.
-    #[doc(hidden)]
     pub fn routes_by_request(&self) -> bool {
         self.active.load().as_ref().is_some_and(|active| active.routing.program().needs_request())
     }
 
     /// False while the policy of `state` could reject requests but is not loaded on this node.
-    #[doc(hidden)]
     pub fn can_route(&self, state: &State) -> bool {
         let settings = state.policy_settings();
         !settings.can_refuse

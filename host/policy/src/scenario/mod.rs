@@ -34,10 +34,8 @@ mod run;
 mod syntax;
 
 pub use expect::{Expected, Line};
-#[doc(hidden)]
 pub use export::export_outage;
 pub(crate) use export::{export_decision, export_placement, export_route};
-#[doc(hidden)]
 pub use file::Suite;
 pub use run::{Outcome, run};
 

@@ -11,7 +11,6 @@ mod spread;
 
 pub use parse::{ParseError, parse_event, parse_nodes};
 pub use replay::{recorded, replay};
-#[doc(hidden)]
 pub use split::{Grouping, Split};
 pub use spread::{Share, Spread};
 
@@ -162,7 +161,6 @@ pub fn agreement(one: &Step, other: &Step) -> u64 {
 }
 
 /// A stream that a [`Setup`] describes.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct NewStream {
     /// Its path.
@@ -175,7 +173,6 @@ pub struct NewStream {
 
 impl Setup {
     /// The streams, in the order of [`Step::owners`].
-    #[doc(hidden)]
     pub fn new_streams(&self) -> Result<impl Iterator<Item = NewStream>, SimulateError> {
         let is_proposer = |named: &&Named| self.proposer.as_ref().is_none_or(|name| *name == named.name);
         let mut proposers: Vec<u64> = self.nodes.iter().filter(is_proposer).map(|it| it.node.id).collect();

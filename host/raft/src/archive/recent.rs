@@ -11,7 +11,6 @@ pub struct RecentSource {
     session: Session,
 }
 
-#[doc(hidden)]
 impl Metadata {
     /// Declares that `session` logs recent entries in its WAL. Its registration and the WAL's location must be
     /// archived. `is_slow` says that a write takes about as long as one to a bucket.

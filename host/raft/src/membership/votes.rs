@@ -54,7 +54,6 @@ impl LostVoters {
     }
 }
 
-#[doc(hidden)]
 impl Metadata {
     /// The change of voters that this member waits for, if any.
     pub fn pending_vote(&self) -> Option<PendingVote> {

@@ -3,8 +3,7 @@
 use super::wal::{self, PendingWal};
 use anyhow::{Result, anyhow};
 use headwater_metadata::State;
-use headwater_store::Store;
-use headwater_store::internal::Stores;
+use headwater_store::{Store, Stores};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The ways to continue without access to a WAL store.

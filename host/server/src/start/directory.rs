@@ -21,8 +21,7 @@ use headwater_node_recovery::standby::{Declaration, highest_epoch};
 use headwater_node_recovery::{Reporter, Restore, RestoreOptions};
 use headwater_policy::Policies;
 use headwater_raft::{ClusterId, DataDir, StartError};
-use headwater_store::internal::Stores;
-use headwater_store::{Generation, Kind, StoreError};
+use headwater_store::{Generation, Kind, StoreError, Stores};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -6,8 +6,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use headwater_metadata::NodeId;
 use headwater_node_peer::{RpcError, StoreMatch, compare_store};
 use headwater_raft::Member;
-use headwater_store::internal::Stores;
-use headwater_store::{Store, StoreError};
+use headwater_store::{Store, StoreError, Stores};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

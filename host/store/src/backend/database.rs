@@ -68,7 +68,6 @@ pub fn server_changed() -> Error {
     Error::Generic { store: "database", source: reason.into() }
 }
 
-#[doc(hidden)]
 impl Store {
     /// A handle whose writes and deletes fail on any other database server than the current one. So what is read
     /// after this call still holds where they take effect. Other stores are returned as they are.

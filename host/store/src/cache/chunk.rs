@@ -23,7 +23,7 @@ pub(super) struct Chunk {
 
 impl Extent {
     /// The next chunk, of about `size` bytes at most. Boundaries are multiples of `alignment`, so that readers
-    /// at nearby positions share chunks. Both must be multiples of [`BLOCK_SIZE`].
+    /// at nearby positions share chunks. Both must be multiples of `BLOCK_SIZE`.
     pub fn next_chunk(&self, size: u64, alignment: u64) -> Chunk {
         let Extent { run, wanted } = self;
         let object = run.object;

@@ -11,7 +11,6 @@ mod scan;
 mod scan_test;
 mod task;
 
-#[doc(hidden)]
 pub use memory::Reservation;
 
 use memory::ReadMemory;
@@ -149,7 +148,6 @@ impl BlockCache {
     }
 
     /// Reads a range of each run in order, with read-ahead across runs. The stream ends after an error.
-    #[doc(hidden)]
     pub fn read_runs(
         &self,
         ranges: impl IntoIterator<Item = (Run, Range<Position>)>,
@@ -161,14 +159,12 @@ impl BlockCache {
     }
 
     /// The times of `runs`, which must be in one object.
-    #[doc(hidden)]
     pub async fn times(&self, runs: &[Run]) -> Result<Vec<Times>, ReadError> {
         let Some(first) = runs.first() else { return Ok(Vec::new()) };
         Ok(self.index(first.object).await?.times_of(runs))
     }
 
     /// The memory for reads in progress.
-    #[doc(hidden)]
     pub fn memory(&self) -> &ReadMemory {
         &self.inner.memory
     }

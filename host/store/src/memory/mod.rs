@@ -55,7 +55,6 @@ impl MemoryBudget {
     }
 
     /// Cached pages of the metadata on the local disk.
-    #[doc(hidden)]
     pub fn metadata_cache(self) -> u64 {
         self.divisible() / 16
     }

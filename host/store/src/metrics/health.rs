@@ -152,7 +152,6 @@ impl Health {
     }
 }
 
-#[doc(hidden)]
 impl Store {
     /// What the recent requests of this process show.
     pub fn condition(&self) -> StoreCondition {

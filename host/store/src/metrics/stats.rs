@@ -116,7 +116,6 @@ impl Store {
     }
 }
 
-#[doc(hidden)]
 impl Store {
     /// The requests of this process, by method. A file WAL sends none.
     pub fn request_stats(&self) -> Vec<RequestStats> {

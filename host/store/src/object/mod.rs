@@ -10,17 +10,12 @@ pub(crate) mod reader;
 mod times;
 mod writer;
 
-#[doc(hidden)]
 pub use check::PieceChecker;
-#[doc(hidden)]
 pub use checkpoints::CheckpointReader;
 pub use format::{Entry, Index};
-#[doc(hidden)]
 pub use inspect::Inspection;
-#[doc(hidden)]
 pub use pieces::read_pieces;
 pub use reader::{ReadError, read_checkpoint, read_index, read_range, read_run};
-#[doc(hidden)]
 pub use times::{Times, read_full_index, read_times};
 pub use writer::{Keys, Object, PutError, Writer, put};
 

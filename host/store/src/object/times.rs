@@ -123,7 +123,6 @@ pub(super) fn encode<'a>(runs: impl Iterator<Item = (u64, &'a Times)>) -> Bytes 
 
 impl Index {
     /// The times of runs in this object. A run that was stored without them gets [`Times::coarse`].
-    #[doc(hidden)]
     pub fn times_of(&self, runs: &[Run]) -> Vec<Times> {
         let stored: BTreeMap<u64, &[u8]> = values::<(u64, &[u8])>(&self.times).collect();
         let times = |run: &Run| match stored.get(&run.offset) {

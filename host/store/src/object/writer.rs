@@ -107,7 +107,6 @@ impl Writer {
     }
 
     /// Sets the times of the bytes that were added last. They must be empty below cluster version 16.
-    #[doc(hidden)]
     pub fn set_times(&mut self, times: Times) {
         if let Some(piece) = self.pieces.last_mut() {
             piece.times = times;
@@ -115,7 +114,6 @@ impl Writer {
     }
 
     /// Sets the timestamp of the bytes that are added from now on.
-    #[doc(hidden)]
     pub fn set_written(&mut self, written: u32) {
         self.written = written;
     }

@@ -33,7 +33,6 @@ pub struct Listing<'a> {
     restarts: Mutex<u32>,
 }
 
-#[doc(hidden)]
 impl Store {
     /// Starts to list the keys under `prefix` that follow `after`.
     pub fn listing(&self, prefix: Path, after: Option<Path>) -> Listing<'_> {

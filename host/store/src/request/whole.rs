@@ -20,7 +20,6 @@ fn failed(verb: &str, path: &Path, reason: Reason) -> StoreError {
     reason.failed(format!("{verb} {path}"))
 }
 
-#[doc(hidden)]
 impl Store {
     /// Reads an object. Returns `None` if it does not exist.
     pub async fn read_object(&self, path: &Path) -> Result<Option<Bytes>, StoreError> {

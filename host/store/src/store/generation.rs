@@ -16,7 +16,6 @@ pub struct Generation {
     pub cluster: u128,
 }
 
-#[doc(hidden)]
 impl Store {
     /// Finds the latest generation that an object names. Returns `None` if the store has no cluster id.
     pub async fn generation(&self) -> Result<Option<Generation>, StoreError> {

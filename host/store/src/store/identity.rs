@@ -9,7 +9,6 @@ use std::time::Duration;
 
 const DELETE_TIMEOUT: Duration = Duration::from_secs(1);
 
-#[doc(hidden)]
 impl Store {
     /// Makes later requests to a database use new connections, which lead to its current primary.
     pub fn reconnect(&self) {

@@ -229,7 +229,6 @@ impl Store {
     }
 
     /// Fails if a value that was given as a store may hold credentials. The error names the variables for them.
-    #[doc(hidden)]
     pub fn reject_credentials(url: &str) -> Result<(), StoreError> {
         if !redact::may_hold_secret(url) {
             return Ok(());
@@ -266,7 +265,6 @@ impl Store {
     }
 
     /// A store in any database.
-    #[doc(hidden)]
     pub fn from_database(database: Arc<dyn Database>, env: Env) -> Store {
         Inner::new(database.objects(None), Backend::Database(database), env).into_store()
     }
@@ -289,13 +287,11 @@ impl Store {
     }
 
     /// The same store, with a memory budget for everything that uses it.
-    #[doc(hidden)]
     pub fn with_memory(&self, memory: MemoryBudget) -> Store {
         Inner { memory, ..Inner::clone(&self.inner) }.into_store()
     }
 
     /// The node's memory budget.
-    #[doc(hidden)]
     pub fn memory(&self) -> MemoryBudget {
         self.inner.memory
     }
@@ -313,7 +309,6 @@ impl Store {
     }
 
     /// The database server to which this handle is [pinned](Store::pinned).
-    #[doc(hidden)]
     pub fn pin(&self) -> Option<Server> {
         self.inner.pin
     }
@@ -488,7 +483,6 @@ impl Store {
     }
 
     /// Deletes the published addresses of the nodes that match.
-    #[doc(hidden)]
     pub async fn delete_peers(&self, matches: impl Fn(NodeId) -> bool) -> Result<(), StoreError> {
         let listed = self.try_list(self.scoped(layout::peers())).await;
         let mut paths = listed.map_err(|reason| reason.failed("list the peer addresses"))?;
@@ -596,13 +590,11 @@ impl Store {
     }
 
     /// Whether the store is a table in PostgreSQL. Its kind is then [`Kind::S3`].
-    #[doc(hidden)]
     pub fn is_database(&self) -> bool {
         self.backend().database().is_some()
     }
 
     /// The minimum average time between the writes of a WAL in this store, unless the operator sets one.
-    #[doc(hidden)]
     pub fn default_wal_interval(&self) -> Duration {
         self.backend().default_wal_interval()
     }

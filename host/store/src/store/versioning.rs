@@ -31,7 +31,6 @@ impl DeleteMarker {
 impl Store {
     /// Brings [`StoreCondition::keeps_versions`](crate::StoreCondition) up to date, by creating and deleting a small
     /// object. It stays as it is if all attempts fail.
-    #[doc(hidden)]
     pub async fn check_versioning(&self) {
         if !matches!(self.backend(), Backend::Bucket { .. }) {
             return;

@@ -10,7 +10,6 @@ use crate::{Store, StoreError, layout};
 use headwater_metadata::{Session, WalFormat, WalSeq, WalServer};
 use std::ops::Range;
 
-#[doc(hidden)]
 impl Store {
     /// Writes group 0 of an object WAL, if this is a separate WAL store. Must succeed before the session
     /// registers. Retries transient failures indefinitely.

@@ -26,10 +26,8 @@ mod scan;
 pub mod seal;
 pub(crate) mod writer;
 
-#[doc(hidden)]
 pub use anchor::reaches;
 pub use counters::WalCounterSnapshot;
-#[doc(hidden)]
 pub use peek::peek;
 pub use writer::{Permit, Ticket, Wal};
 
@@ -40,7 +38,6 @@ use std::time::Duration;
 
 /// The stream of records that hold metadata. No real stream has this id, so to trimming and recovery they look like
 /// records of a deleted stream.
-#[doc(hidden)]
 pub const METADATA_STREAM: StreamId = StreamId(0);
 
 /// One append as it is logged.
@@ -96,7 +93,6 @@ impl Sink for () {
 }
 
 /// Settings of a write-ahead log.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct WalSettings {
     /// Maximum uploads in flight. `None` means two on a disk or in a database (the second fills the gap between

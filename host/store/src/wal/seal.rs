@@ -56,7 +56,6 @@ pub async fn seal(
 
 /// Whether the directory of a file WAL is lost, as confirmed over several seconds. Its writer can then
 /// acknowledge nothing more, as after a seal.
-#[doc(hidden)]
 pub async fn is_lost(store: &Store, session: Session, form: WalFormat) -> Result<bool, StoreError> {
     if form != WalFormat::Files || store.kind() != Kind::File {
         return Ok(false);
@@ -65,7 +64,6 @@ pub async fn is_lost(store: &Store, session: Session, form: WalFormat) -> Result
 }
 
 /// Like [`seal`], but hands out the objects that it reads on the way, so that recovery need not read them again.
-#[doc(hidden)]
 pub struct Sealer<'a> {
     store: &'a Store,
     /// Ends after the groups that have been handed out.

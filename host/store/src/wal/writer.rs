@@ -153,7 +153,6 @@ fn flatten_result(
 impl Wal {
     /// Starts a session's WAL in the format chosen by [`Store::prepare_log`] (objects by default), after the
     /// group that [`Store::anchor_log`] wrote. Call once per session.
-    #[doc(hidden)]
     pub fn spawn(
         store: &Store,
         session: Session,
@@ -194,7 +193,6 @@ impl Wal {
     }
 
     /// Selects the format of later groups. Until this is called, it is that of cluster version 14.
-    #[doc(hidden)]
     pub fn set_cluster_version(&self, version: u32) {
         *self.shared.version.lock() = if version >= V15 { Version::V2 } else { Version::V1 };
     }
@@ -217,7 +215,6 @@ impl Wal {
     }
 
     /// Like [`Wal::reserve`], but returns `None` instead of waiting or failing.
-    #[doc(hidden)]
     pub fn try_reserve(&self, size: usize) -> Option<Permit> {
         let memory = self.shared.memory.try_acquire(size.try_into().ok()?, size)?;
         Some(Permit { _memory: memory })
@@ -249,7 +246,6 @@ impl Wal {
 
     /// Logs a record of [`METADATA_STREAM`], and resolves once it is durable. An urgent one does not wait for the
     /// interval. The caller sets the timeout.
-    #[doc(hidden)]
     pub async fn log_metadata(&self, bytes: Bytes, is_urgent: bool) -> Result<WalSeq, WalError> {
         let record = Record {
             stream: METADATA_STREAM,
@@ -300,7 +296,6 @@ impl Wal {
     }
 
     /// The first half of [`Wal::delete_below`], for callers that must prepare the deletion.
-    #[doc(hidden)]
     pub fn forget_below(&self, trim: WalSeq) -> TrimmedGroups {
         let mut ledger = self.shared.ledger.lock();
         while ledger.front().is_some_and(|object| object.seq < trim) {
@@ -310,7 +305,6 @@ impl Wal {
     }
 
     /// Waits for a running deletion, and skips later ones until the result is dropped.
-    #[doc(hidden)]
     pub async fn suspend_deletion(&self) -> impl Sized + Send + '_ {
         self.shared.deleted.lock().await
     }
@@ -359,7 +353,6 @@ impl Wal {
 
     /// Stops the WAL without flushing. Returns true if no further record will be reported as durable, and false
     /// if the WAL had already failed.
-    #[doc(hidden)]
     pub async fn abandon(&self) -> bool {
         self.shared.queue.lock().abandoned = true;
         self.shared.wake.notify_one();

@@ -13,7 +13,7 @@ use crate::open::{OpenStream, Phase};
 use crate::{Inner, Streams};
 use headwater_env::{BoxFuture, count};
 use headwater_metadata::{CloseReason, Renewal, Stream, StreamEpoch, StreamId};
-use headwater_store::internal::wal_started;
+use headwater_store::wal_started;
 use outages::{Outages, STALL, Sample};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -50,7 +50,6 @@ impl Closer {
     }
 }
 
-#[doc(hidden)]
 impl Streams {
     /// Restarts a stream's close timer and its TTL, as an append would. Fails with `Closed` if the stream is closed.
     pub fn renew(&self, stream: StreamId) -> BoxFuture<'_, Result<(), StreamError>> {

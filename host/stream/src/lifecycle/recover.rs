@@ -11,7 +11,6 @@
 //! Every step is idempotent, so a crash or a concurrent recovery only repeats work.
 
 mod batch;
-#[doc(hidden)]
 pub mod offline;
 pub(crate) mod progress;
 mod replay;

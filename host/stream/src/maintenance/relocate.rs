@@ -73,7 +73,6 @@ impl Streams {
 
     /// Cuts the runs of trimmed and deleted sources to what they or their forks can read. It visits a limited number
     /// of streams, beginning at `from`, and returns where to continue.
-    #[doc(hidden)]
     pub async fn cut_sources(&self, from: StreamId, lost: &mut LostObjects) -> StreamId {
         let view = self.inner.log.view();
         if view.version() < V17 {

@@ -39,7 +39,6 @@ struct Overdue {
 
 impl Streams {
     /// The last known start of an append that is not after `position`, which must be committed.
-    #[doc(hidden)]
     pub fn boundary(
         &self,
         stream: StreamId,

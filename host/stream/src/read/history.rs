@@ -94,7 +94,6 @@ impl Selection {
 
 impl Streams {
     /// Reads about `limit` bytes of a selection. The read is up to date if it reaches the selection's end.
-    #[doc(hidden)]
     pub fn read_history(
         &self,
         stream: StreamId,

@@ -19,7 +19,6 @@ const PAGE_BYTES: u64 = 16 << 20;
 impl Streams {
     /// Returns a position before which every record was accepted before `since_ms`, in Unix milliseconds. It
     /// is at most a second early if the times are stored, and the tail if no record is that new.
-    #[doc(hidden)]
     pub fn position_since(
         &self,
         stream: StreamId,

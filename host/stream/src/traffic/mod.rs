@@ -14,7 +14,6 @@ pub const TABLE_CAPACITY: usize = 7 << 14;
 /// Flows in a node's report, which must fit an RPC response.
 const MAX_REPORTED: usize = 100_000;
 
-#[doc(hidden)]
 impl Streams {
     /// Counts an append that this node redirected or forwarded.
     pub fn count_sent_append(&self, stream: StreamId, owner: NodeId, bytes: u64) {

@@ -133,7 +133,6 @@ impl Writers {
     }
 
     /// Decodes all checkpoints of a stream, oldest first.
-    #[doc(hidden)]
     pub fn decode_layers(checkpoints: &[Bytes]) -> Result<Writers, DecodeError> {
         super::layers::Layers::decode(checkpoints).map(|(writers, _)| writers)
     }

@@ -4,7 +4,7 @@ use super::Scrape;
 use crate::AdminState;
 use headwater_metadata::version;
 use headwater_node_api::Phase;
-use headwater_raft::internal::is_cut_off;
+use headwater_raft::is_cut_off;
 
 pub fn collect(scrape: &mut Scrape, state: &AdminState) {
     process(scrape, state);

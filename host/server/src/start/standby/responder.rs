@@ -10,7 +10,7 @@ use headwater_node_api::Phase;
 use headwater_node_auth::KeyFile;
 use headwater_node_recovery::standby::{Answer, Declaration, Probe, Status};
 use headwater_node_recovery::starts::{StartRecord, Starts};
-use headwater_raft::internal::disk_stall;
+use headwater_raft::disk_stall;
 use headwater_store::{Store, StoreError};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;

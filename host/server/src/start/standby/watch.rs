@@ -8,8 +8,7 @@ use anyhow::{Context, Result};
 use headwater_metadata::{NodeId, State};
 use headwater_node_recovery::standby::{Answer, LatestProcess, Probe, Status};
 use headwater_node_recovery::starts::{StartRecord, Starts};
-use headwater_store::internal::Stores;
-use headwater_store::{Generation, Store};
+use headwater_store::{Generation, Store, Stores};
 use std::time::Duration;
 
 /// How often a standby reads the answer. It writes a probe in every second round.

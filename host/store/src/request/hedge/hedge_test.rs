@@ -1,11 +1,10 @@
 //! Copies of slow requests, and what happens when they arrive late.
 
-use crate::internal::{cut_wal, is_wal_erased};
 use crate::metrics::stats::Method;
 use crate::recover::{delete_log, replay};
 use crate::testing::{Fault, Faults, Gate, Op};
 use crate::wal::seal::seal;
-use crate::{Kind, Record, Store, Wal, WalError, WalSettings, layout};
+use crate::{Kind, Record, Store, Wal, WalError, WalSettings, cut_wal, is_wal_erased, layout};
 use futures_util::StreamExt;
 use headwater_env::sim::World;
 use headwater_metadata::{Epoch, NodeId, Position, Session, StreamEpoch, StreamId, WalFormat, WalSeq};

@@ -106,7 +106,6 @@ impl Store {
     }
 
     /// Waits for the copies of earlier writes that are still in flight. One could store a deleted object again.
-    #[doc(hidden)]
     pub async fn wait_for_copies(&self) {
         let mut losers = self.hedging().losers.subscribe();
         let next = losers.borrow().next;
