@@ -1,10 +1,7 @@
-//! The full scenario format. It extends [`Scenario`], whose public fields are frozen, for interface 0.3.0.
+//! The contents of a scenario file, and their validation.
 
 use super::inputs::{CauseSpec, GroupSpec, NodeKey, RatesByNode};
-use super::{
-    DecisionSpec, Expected, OperationSpec, OwnershipSpec, Place, Route, Scenario, ScenarioError, json, once,
-    syntax,
-};
+use super::{Expected, OperationSpec, OwnershipSpec, ScenarioError, syntax};
 use crate::routing::RequestData;
 use crate::trial::Node;
 use headwater_metadata::decision::{Config, Trigger};
@@ -36,23 +33,27 @@ pub struct Suite {
     pub(super) route: Vec<RouteCase>,
 }
 
-/// Extends [`Place`].
+/// A placement test case, whose streams are placed in sequence.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct PlaceCase {
     pub name: String,
+    /// The stream's path. `{n}` is replaced by its number, starting at 1.
     pub stream: String,
     /// The id of one specific stream, whose name is then not a template.
     pub id: Option<u64>,
     #[serde(default = "json")]
     pub content_type: String,
+    /// Defaults to the first node.
     pub proposer: Option<u64>,
     pub previous: Option<u64>,
     pub trigger: Option<String>,
+    /// The number of streams to place. Each placement affects the counts that the next one sees.
     #[serde(default = "once")]
     pub count: u64,
     /// The streams take turns among this many values of `{tenant}`.
     pub tenants: Option<u64>,
+    /// The cluster of this case, instead of the file's.
     pub nodes: Option<Vec<Node>>,
     pub cause: Option<CauseSpec>,
     /// Each stream's traffic, by the node that clients send it to.
@@ -65,6 +66,7 @@ pub(super) struct PlaceCase {
     #[serde(default)]
     pub groups: BTreeMap<NodeKey, u64>,
     pub expect: Expected,
+    /// The tolerance for each count.
     #[serde(default)]
     pub within: u64,
     pub fallback: Option<String>,
@@ -72,7 +74,7 @@ pub(super) struct PlaceCase {
     pub reason: Option<String>,
 }
 
-/// Extends [`Route`].
+/// A routing test case.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RouteCase {
@@ -87,7 +89,7 @@ pub(super) struct RouteCase {
     pub reason: Option<String>,
 }
 
-/// Extends [`DecisionSpec`].
+/// The expected result of routing.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum ActionSpec {
@@ -114,7 +116,7 @@ impl Suite {
         Config::new(&self.config)
     }
 
-    pub(super) fn validate(&self) -> Result<(), ScenarioError> {
+    fn validate(&self) -> Result<(), ScenarioError> {
         if self.place.is_empty() && self.route.is_empty() {
             return Err(ScenarioError::Form("no [[place]] or [[route]] cases: nothing to test".to_owned()));
         }
@@ -172,48 +174,10 @@ impl RouteCase {
     }
 }
 
-impl From<Scenario> for Suite {
-    fn from(Scenario { about, policy, nodes, place, route }: Scenario) -> Suite {
-        let place = place.into_iter().map(Into::into).collect();
-        let route = route.into_iter().map(Into::into).collect();
-        Suite { about, policy, config: String::new(), nodes, place, route }
-    }
+fn json() -> String {
+    "application/json".to_owned()
 }
 
-impl From<Place> for PlaceCase {
-    fn from(case: Place) -> PlaceCase {
-        let Place { name, stream, content_type, proposer, count, nodes, expect, within, fallback } = case;
-        PlaceCase {
-            name,
-            stream,
-            id: None,
-            content_type,
-            proposer,
-            previous: None,
-            trigger: None,
-            count,
-            tenants: None,
-            nodes,
-            cause: None,
-            traffic: None,
-            load: BTreeMap::new(),
-            group: None,
-            groups: BTreeMap::new(),
-            expect,
-            within,
-            fallback,
-            reason: None,
-        }
-    }
-}
-
-impl From<Route> for RouteCase {
-    fn from(Route { name, here, operation, ownership, expect }: Route) -> RouteCase {
-        let expect = match expect {
-            DecisionSpec::Here => ActionSpec::Here,
-            DecisionSpec::Redirect(node) => ActionSpec::Redirect(node),
-            DecisionSpec::Forward(node) => ActionSpec::Forward(node),
-        };
-        RouteCase { name, here, operation, ownership, request: RequestData::default(), expect, reason: None }
-    }
+fn once() -> u64 {
+    1
 }

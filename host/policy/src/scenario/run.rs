@@ -1,6 +1,5 @@
 //! Runs a scenario against a policy and reports mismatches. Each case starts from the file's initial nodes.
 
-use super::Scenario;
 use super::expect::{Line, Owner, Taken};
 use super::file::{ActionSpec, PlaceCase, RouteCase, Suite};
 use crate::counters::Cause;
@@ -28,11 +27,6 @@ impl Outcome {
     pub fn passed(&self) -> bool {
         self.lines.iter().all(Line::is_same)
     }
-}
-
-/// Runs all cases against a policy, in file order.
-pub fn run(policy: &Trial, scenario: &Scenario) -> Result<Vec<Outcome>, ResourceError> {
-    Suite::from(scenario.clone()).run(policy)
 }
 
 impl Suite {

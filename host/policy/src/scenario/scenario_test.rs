@@ -1,6 +1,6 @@
 use super::*;
 use crate::routing::RequestData;
-use crate::trial::{Loaded, NodeLoad, Trial};
+use crate::trial::{Loaded, Node, NodeLoad, Trial};
 use headwater_metadata::decision::{
     self, Config, Context, Group, Inputs, NodeContext, PlaceRequest, Rates, Traffic, Trigger,
 };
@@ -12,7 +12,7 @@ fn builtin() -> Trial {
 }
 
 fn outcomes(text: &str) -> Vec<Outcome> {
-    run(&builtin(), &Scenario::parse(text).expect("a scenario")).expect("runs")
+    Suite::parse(text).expect("a scenario").run(&builtin()).expect("runs")
 }
 
 fn differs(expected: &str, found: &str) -> Line {
@@ -124,15 +124,15 @@ fn mismatches_show_expected_and_actual() {
 
 #[test]
 fn toml_and_json_are_equivalent() {
-    let toml = Scenario::parse(
+    let toml = Suite::parse(
         "[[nodes]]\nid = 1\n[[place]]\nname = \"x\"\nstream = \"/a\"\ncount = 2\nexpect = { 1 = 2 }\n\
          [[route]]\nname = \"y\"\nhere = 1\noperation = \"create\"\nownership = \"unplaced\"\nexpect = \"here\"",
     );
-    let json = Scenario::parse(
+    let json = Suite::parse(
         r#" {"nodes": [{"id": 1}], "place": [{"name": "x", "stream": "/a", "count": 2, "expect": {"1": 2}}],
             "route": [{"name": "y", "here": 1, "operation": "create", "ownership": "unplaced", "expect": "here"}]}"#,
     );
-    assert_eq!(toml.expect("toml"), json.expect("json"));
+    assert_eq!(format!("{:?}", toml.expect("toml")), format!("{:?}", json.expect("json")));
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn rejects_invalid_scenarios() {
         ("{\"place\": 1}", "invalid type"),
     ];
     for (text, expected) in cases {
-        let error = Scenario::parse(text).expect_err(text).to_string();
+        let error = Suite::parse(text).expect_err(text).to_string();
         assert!(error.contains(expected), "{text}\n{error}");
     }
 }
