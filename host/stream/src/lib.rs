@@ -196,9 +196,7 @@ impl Streams {
         spawn_critical("close-timers", inner.clone().closing_loop());
         spawn_critical("compaction", maintenance.clone().compact_loop());
         spawn_critical("orphan-cleanup", maintenance.clone().orphan_loop());
-        if inner.settings.opens_ahead {
-            spawn_critical("open-ahead", inner.clone().open_ahead_loop());
-        }
+        spawn_critical("open-ahead", inner.clone().open_ahead_loop());
         Streams { inner, maintenance, idle }
     }
 

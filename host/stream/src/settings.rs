@@ -11,8 +11,6 @@ pub struct Settings {
     pub idle_close: Duration,
     /// The same for a stream that is closed for appends, once that is committed.
     pub finished_close: Duration,
-    /// Whether a stream is opened as soon as its first placement chooses this node.
-    pub opens_ahead: bool,
     /// Maximum open streams. The least recently used idle streams are released first.
     pub max_open: usize,
     /// How long a request waits for a transfer, a recovery, memory or an open slot before it fails with a
@@ -43,7 +41,6 @@ impl Default for Settings {
         Settings {
             idle_close: Duration::from_secs(600),
             finished_close: Duration::from_secs(8),
-            opens_ahead: true,
             max_open: 10_000,
             wait: REQUEST_TIMEOUT,
             proof_wait: Duration::from_secs(2),

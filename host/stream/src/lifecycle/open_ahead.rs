@@ -48,8 +48,7 @@ impl Inner {
     /// Reserves a slot if the command that creates and places a stream may also open it here.
     pub(super) fn slot_for_create(&self) -> Option<OpenSlot> {
         let view = self.log.view();
-        let may_open = self.settings.opens_ahead
-            && view.version() >= V20
+        let may_open = view.version() >= V20
             && is_only_candidate(&view, self.me())
             && !view.proposer_decides()
             && !*self.stopping.borrow();

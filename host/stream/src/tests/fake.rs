@@ -57,7 +57,6 @@ pub fn settings() -> Settings {
     Settings {
         idle_close: Duration::from_secs(3600),
         finished_close: Duration::from_secs(3600),
-        opens_ahead: false,
         commit_age: Duration::from_secs(3600),
         wait: Duration::from_secs(10),
         ..Settings::default()
