@@ -101,7 +101,7 @@ async fn restores_by_hand_after_interrupted_restores(release: Release) -> Result
 async fn remembers_which_labels_were_overridden(release: Release) -> Result<()> {
     let sandbox = Sandbox::restore(release, INTERRUPTED).await?;
     let labels = [("zone".into(), "a".into()), ("rack".into(), "r1".into())];
-    let server = sandbox.serve(1, |config| config.labels = labels.into()).await?;
+    let server = sandbox.serve(1, |config| config.node.label = vec![labels.into()]).await?;
     eventually("the label of the changed flag", || async {
         let node = Client::new().get(server.url("/admin/nodes/1")).send().await?.json()?;
         let labels = node["labels"].as_object().context("no labels")?;

@@ -6,7 +6,7 @@ use crate::transcript::Replay;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::{Client, files_below};
 use headwater_node_api::Exit;
-use headwater_node_server::config::ServeConfig;
+use headwater_node_server::Settings;
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
@@ -64,10 +64,11 @@ const VOLATILE_IN_ADDITIONS: &[&str] = &[
 ];
 
 async fn start_node(sandbox: &Sandbox, id: u16, zone: &str) -> Result<Server> {
-    let configure = |config: &mut ServeConfig| {
-        config.labels = [("zone".into(), zone.into())].into();
+    let configure = |config: &mut Settings| {
+        config.node.label = vec![vec![("zone".into(), zone.into())]];
         // The recorded plans count a closed stream, which by default loses its owner after a few seconds.
-        config.idle_close = Duration::from_secs(3600);
+        config.storage.idle_close = Duration::from_secs(3600);
+        config.explicit.idle_close = true;
     };
     sandbox.serve(id, configure).await
 }

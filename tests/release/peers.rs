@@ -261,7 +261,7 @@ async fn rejects_an_unsupported_rpc(release: Release) -> Result<()> {
 /// The `/state` responses contain digests, so this also pins the effect of each replicated command.
 async fn follows_a_release_leader_to_the_same_state(release: Release) -> Result<()> {
     let sandbox = Sandbox::restore(release, "peer-follower").await?;
-    let server = sandbox.start(3, |config| config.evict_after = Duration::from_secs(5)).await?;
+    let server = sandbox.start(3, |config| config.cluster.evict_after = Duration::from_secs(5)).await?;
     replay(release, "peer-follower", &server).await
 }
 

@@ -29,7 +29,7 @@ pub async fn restore_from_archive(sandbox: &Sandbox) -> Result<()> {
 async fn restore_and_replay(release: Release, name: &str, form: WalForm) -> Result<()> {
     let sandbox = Sandbox::restore(release, name).await?;
     restore_from_archive(&sandbox).await?;
-    let server = sandbox.serve(1, |config| config.wal_form = form).await?;
+    let server = sandbox.serve(1, |config| config.storage.wal_form = form).await?;
     Replay { sandbox: &sandbox, server: Some(&server), volatile: VOLATILE }.run(name).await
 }
 

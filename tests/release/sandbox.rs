@@ -10,9 +10,8 @@ use headwater_env::{BoxFuture, Clock, Connection, Env, Listener, Net};
 use headwater_harness::postgres::{PASSWORD, Postgres};
 use headwater_harness::{Client, eventually};
 use headwater_metadata::NodeId;
-use headwater_node_server::Node;
-use headwater_node_server::compat::Parts;
-use headwater_node_server::config::{LogFormat, ServeConfig};
+use headwater_node_server::config::LogFormat;
+use headwater_node_server::{Components, Node, Settings};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -115,7 +114,7 @@ impl Sandbox {
     }
 
     /// Starts a node and waits until streams can be placed on it.
-    pub async fn serve(&self, id: u16, configure: impl FnOnce(&mut ServeConfig)) -> Result<Server> {
+    pub async fn serve(&self, id: u16, configure: impl FnOnce(&mut Settings)) -> Result<Server> {
         let mut server = self.start(id, configure).await?;
         let node = server.node.take().context("the node is already running")?;
         let runtime = server.runtime.as_ref().context("the node was killed")?;
@@ -133,33 +132,42 @@ impl Sandbox {
         Ok(server)
     }
 
-    /// Starts a node's Raft member and listeners without registering a session.
-    pub async fn start(&self, id: u16, configure: impl FnOnce(&mut ServeConfig)) -> Result<Server> {
-        let store = self.store_url();
-        let mut config = ServeConfig::local(NodeId(id.into()), self.root().join(format!("data-{id}")), store);
-        let ports = [1, 2, 3].map(|listener| 10 * id + listener);
-        [config.listen, config.admin, config.peer] = ports.map(|port| ([127, 0, 0, 1], port).into());
-        config.cluster_secret_file = Some(self.root().join("secret")).filter(|file| file.exists());
-        config.allow_loopback_webhooks = true;
-        config.evict_after = Duration::from_secs(60);
-        config.voters = 1;
-        configure(&mut config);
-        // A recording may name flags that its transcript depends on.
-        let flags = fs::read_to_string(self.root().join("flags")).unwrap_or_default();
-        let flags = flags.replace(ROOT, &self.root().to_string_lossy());
-        let lock = config.data.join("lock");
+    /// The settings of a node whose client, admin and peer listeners have these ports.
+    fn settings(&self, id: u16, [client, admin, peer]: [u16; 3]) -> Result<Settings> {
+        let own = format!(
+            "--node-id={id} --listen=127.0.0.1:{client} --admin=127.0.0.1:{admin} --peer=127.0.0.1:{peer} \
+             --allow-loopback-webhooks --evict-after=60s --voters=1"
+        );
+        let data = format!("--data={}/data-{id}", self.root().display());
+        let store = format!("--store={}", self.store_url());
         let wal_store = self.wal_store_flag();
-        let mut flags = Vec::from_iter(flags.split_whitespace().chain(wal_store.as_deref()));
-        // `ServeConfig` has a field for this one, so it is refused as a flag.
-        if let Some(at) = flags.iter().position(|flag| *flag == "--admin-token-file") {
-            config.admin_token_file = flags.drain(at..at + 2).nth(1).map(PathBuf::from);
-        }
+        let mut flags = Vec::from_iter(own.split(' '));
+        flags.extend([data.as_str(), store.as_str()]);
+        flags.extend(wal_store.as_deref());
+
+        // A recording may name flags that its transcript depends on.
+        let recorded = fs::read_to_string(self.root().join("flags")).unwrap_or_default();
+        let recorded = recorded.replace(ROOT, &self.root().to_string_lossy());
+        flags.extend(recorded.split_whitespace());
+
         // Releases up to 0.1.7 served any origin without `--auth`, and generated no admin token.
         if !flags.iter().any(|flag| ["--auth", "--single"].contains(flag)) {
             flags.push("--auth=none");
         }
         flags.push("--no-admin-token");
-        let settings = headwater_node_server::compat::settings(config, &flags)?;
+
+        let mut settings = Settings::from_flags(&flags)?;
+        settings.cluster.cluster_secret_file = Some(self.root().join("secret")).filter(|file| file.exists());
+        Ok(settings)
+    }
+
+    /// Starts a node's Raft member and listeners without registering a session.
+    pub async fn start(&self, id: u16, configure: impl FnOnce(&mut Settings)) -> Result<Server> {
+        let ports = [1, 2, 3].map(|listener| 10 * id + listener);
+        let mut settings = self.settings(id, ports)?;
+        configure(&mut settings);
+        let lock = settings.node.data.join("lock");
+
         let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
         match runtime.spawn(headwater_node_server::start(settings, self.env.clone(), None)).await? {
             Ok(node) => {
@@ -176,7 +184,7 @@ impl Sandbox {
 
 /// A node on its own runtime. Dropping it kills the node.
 pub struct Server {
-    pub parts: Arc<Parts>,
+    pub parts: Arc<Components>,
     node: Option<Node>,
     runtime: Option<Runtime>,
     net: Arc<PrivateNet>,

@@ -33,7 +33,7 @@ pub const VOLATILE: &[&str] = &[
 
 async fn recover(release: Release, name: &str, form: WalForm) -> Result<()> {
     let sandbox = Sandbox::restore(release, name).await?;
-    let server = sandbox.serve(1, |config| config.wal_form = form).await?;
+    let server = sandbox.serve(1, |config| config.storage.wal_form = form).await?;
     Replay { sandbox: &sandbox, server: Some(&server), volatile: VOLATILE }.run(name).await
 }
 

@@ -55,9 +55,9 @@ async fn finalize_and_restore(release: Release, name: &str, form: WalForm) -> Re
     let sandbox = Sandbox::restore(release, name).await?;
     let serve = || {
         sandbox.serve(1, |config| {
-            config.wal_form = form;
+            config.storage.wal_form = form;
             // Recovery after a restart waits for the previous session's lease.
-            config.evict_after = Duration::from_secs(5);
+            config.cluster.evict_after = Duration::from_secs(5);
         })
     };
     finalize(&sandbox, &serve().await?).await?;

@@ -199,12 +199,10 @@ fn is_one_word(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compat::{ServeConfig, settings};
-    use headwater_metadata::NodeId;
 
     /// A node with strong secrets, whose listeners are on loopback.
     fn strong_settings() -> Settings {
-        let mut settings = settings(ServeConfig::local(NodeId(1), "/data", "memory://"), &[]).unwrap();
+        let mut settings = Settings::in_memory(&[]).unwrap();
         settings.secrets.cluster = Some("c".repeat(32));
         settings.secrets.admin_token = Some("a".repeat(32));
         settings.cluster.advertise_peer = Some("http://n:1".to_owned());
@@ -265,7 +263,7 @@ mod tests {
     #[tokio::test]
     async fn a_public_admin_api_needs_strong_tokens() {
         let env = headwater_env::sim::World::new(1).env("n");
-        let mut settings = settings(ServeConfig::local(NodeId(1), "/data", "memory://"), &[]).unwrap();
+        let mut settings = Settings::in_memory(&[]).unwrap();
         settings.admin.public_admin = true;
         assert!(settings.check().unwrap_err().0.contains("--public-admin requires an admin token"));
         settings.secrets.cluster = Some("short".to_owned());

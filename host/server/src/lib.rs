@@ -7,7 +7,6 @@ mod addresses;
 mod archive;
 mod audit;
 mod callbacks;
-pub mod compat;
 mod components;
 pub mod config;
 mod credentials;
@@ -33,6 +32,7 @@ mod store_probe;
 mod tls;
 mod wal_store;
 
+pub use components::Components;
 pub use headwater_node_admin::TemporaryData;
 pub use headwater_node_control::used_memory;
 pub use headwater_raft::DirError;
@@ -46,7 +46,6 @@ pub use start::{BootstrapError, start};
 pub use tls::PeerTlsFlags;
 
 use crate::config::ConfigError;
-use components::Components;
 use headwater_env::{BoxFuture, Listener};
 use headwater_metadata::Epoch;
 use headwater_node_api::{Exit, Phase};
@@ -56,7 +55,7 @@ use headwater_store::StoreError;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
@@ -111,8 +110,6 @@ pub struct Node {
     initial_policy: initial_policy::InitialPolicy,
     tasks: JoinSet<()>,
     traces: Option<Exporter>,
-    /// Filled by [`Node::parts`].
-    released: OnceLock<Arc<compat::Parts>>,
 }
 
 /// The addresses that a node really listens on.
@@ -125,6 +122,11 @@ pub struct Addresses {
 }
 
 impl Node {
+    /// The node's components.
+    pub fn parts(&self) -> &Arc<Components> {
+        &self.parts
+    }
+
     /// The addresses that it really listens on.
     pub fn addresses(&self) -> Addresses {
         Addresses { client: self.client.local(), peer: self.parts.metadata.listening() }

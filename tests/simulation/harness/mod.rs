@@ -55,13 +55,10 @@ use headwater_env::sim::World;
 use headwater_env::{Env, faults};
 use headwater_harness::chaos::Random;
 use headwater_metadata::{Command, Digest, Needs, NodeId, Outcome};
-use headwater_node_api::Exit;
-use headwater_node_api::Phase;
+use headwater_node_api::{Exit, Phase};
 use headwater_node_peer::{ClusterPeers, ForwardBody, Peers};
-use headwater_node_server::NodeError;
-use headwater_node_server::compat::Parts;
-use headwater_node_server::config::ServeConfig;
 use headwater_node_server::secret::Variables;
+use headwater_node_server::{Components, NodeError, Settings};
 use headwater_store::Stores;
 use headwater_store::testing::Faults;
 use object_store::memory::InMemory;
@@ -95,7 +92,7 @@ pub struct Cluster {
     pub max_store_latency_ms: u64,
     /// Added to that random latency.
     pub base_store_latency: Duration,
-    /// `serve` flags that [`ServeConfig`] lacks, for the nodes started from now on.
+    /// Further `serve` flags of the nodes started from now on.
     pub flags: Vec<&'static str>,
     /// Whether the nodes started from now on have the default failover, instead of `--failover timeout`.
     pub fast_failover: bool,
@@ -115,7 +112,7 @@ pub struct Cluster {
     dns: dns::Answers,
     wal_stores: wal_store::WalStores,
     wal: Wal,
-    configure: Box<dyn Fn(&mut ServeConfig)>,
+    configure: Box<dyn Fn(&mut Settings)>,
     pub node_faults: BTreeMap<u64, Faults>,
     other_stores: BTreeMap<u64, StoreLocation>,
     clock_rates: BTreeMap<u64, u32>,
@@ -134,7 +131,7 @@ pub type Started = Result<Running, NodeError>;
 pub struct Running {
     machine: String,
     process: Process,
-    parts: Arc<Parts>,
+    parts: Arc<Components>,
     stop: Arc<Notify>,
     exit: JoinHandle<Result<Exit, NodeError>>,
 }
@@ -196,19 +193,29 @@ impl Cluster {
     }
 
     /// Sets the changes that [`Cluster::config`] makes to the default configuration.
-    pub fn configure(&mut self, change: impl Fn(&mut ServeConfig) + 'static) {
+    pub fn configure(&mut self, change: impl Fn(&mut Settings) + 'static) {
         self.configure = Box::new(change);
     }
 
-    pub fn config(&self, node: u64) -> ServeConfig {
-        let mut config = ServeConfig::local(NodeId(node), "/data", "s3://bucket");
-        config.listen.set_port(CLIENT_PORT);
-        config.peer.set_port(PEER_PORT);
-        config.admin.set_port(ADMIN_PORT);
-        if node > 1 {
-            config.join = vec![format!("n1:{PEER_PORT}")];
+    pub fn config(&self, node: u64) -> Settings {
+        let own = format!(
+            "--node-id={node} --data=/data --store=s3://bucket --listen=127.0.0.1:{CLIENT_PORT} \
+             --peer=127.0.0.1:{PEER_PORT} --admin=127.0.0.1:{ADMIN_PORT} --no-admin-token"
+        );
+        let mut flags = Vec::from_iter(own.split(' ').chain(self.flags.iter().copied()));
+        // Clients and the operator are on other machines, although the listeners name loopback.
+        if !flags.iter().any(|flag| ["--auth", "--single"].contains(flag)) {
+            flags.push("--auth=none");
         }
-        config.labels.extend(self.zones.get(&node).map(|zone| ("zone".to_owned(), zone.to_string())));
+
+        let mut config = Settings::from_flags(&flags).expect("valid flags");
+        if node > 1 {
+            config.cluster.join = vec![format!("n1:{PEER_PORT}")];
+        }
+        config
+            .node
+            .label
+            .extend(self.zones.get(&node).map(|zone| vec![("zone".to_owned(), zone.to_string())]));
         (self.configure)(&mut config);
         config
     }
@@ -224,20 +231,20 @@ impl Cluster {
     }
 
     /// Tries to start a node on its machine.
-    pub async fn try_start(&mut self, config: ServeConfig) -> Result<(), NodeError> {
-        self.try_start_on(&machine(config.node.0), config).await
+    pub async fn try_start(&mut self, config: Settings) -> Result<(), NodeError> {
+        self.try_start_on(&machine(config.node.node_id), config).await
     }
 
     /// Tries to start a node on any machine.
-    pub async fn try_start_on(&mut self, machine: &str, config: ServeConfig) -> Result<(), NodeError> {
+    pub async fn try_start_on(&mut self, machine: &str, config: Settings) -> Result<(), NodeError> {
         let running = self.launch(machine, config).await?;
         self.adopt(running);
         Ok(())
     }
 
     /// Starts a process without waiting for it. Pass the result to [`Cluster::adopt`].
-    pub fn launch(&mut self, machine: &str, config: ServeConfig) -> impl Future<Output = Started> + use<> {
-        let (node, machine) = (config.node.0, machine.to_owned());
+    pub fn launch(&mut self, machine: &str, config: Settings) -> impl Future<Output = Started> + use<> {
+        let (node, machine) = (config.node.node_id, machine.to_owned());
         let (process, env, stores) = self.process(&machine, node);
         let stop = Arc::new(Notify::new());
         let (stopped, state) = (stop.clone(), process.state.clone());
@@ -258,14 +265,11 @@ impl Cluster {
         }
     }
 
-    fn settings(&self, config: ServeConfig) -> headwater_node_server::Settings {
-        // Clients and the operator are on other machines, although the listeners name loopback.
-        let mut flags = [&self.flags[..], &["--no-admin-token"]].concat();
-        if !flags.iter().any(|flag| ["--auth", "--single"].contains(flag)) {
-            flags.push("--auth=none");
-        }
-
-        let mut settings = headwater_node_server::compat::settings(config, &flags).expect("valid flags");
+    /// Adds what a node gets from the cluster when it starts.
+    fn settings(&self, mut settings: Settings) -> Settings {
+        // A test changes the field where an operator would pass the flag.
+        settings.explicit.idle_close |=
+            settings.storage.idle_close != headwater_node_stream::Settings::default().idle_close;
         settings.secrets = self.secrets.clone();
         settings.explicit.evict_after = !self.fast_failover;
         settings.storage.wal_store = self.wal_store.map(str::to_owned);
@@ -316,7 +320,7 @@ impl Cluster {
 
     /// Adds a process to the cluster. An earlier one with the same node id is displaced, and keeps running.
     pub fn adopt(&mut self, running: Running) {
-        self.displaced.extend(self.running.insert(running.parts.config.node.0, running));
+        self.displaced.extend(self.running.insert(running.parts.node.0, running));
     }
 
     /// Starts a node and waits until it serves.
@@ -330,7 +334,7 @@ impl Cluster {
         self.running.iter().filter(|(_, it)| !it.process.state.has_exited()).map(|(node, _)| *node).collect()
     }
 
-    pub fn parts(&self, node: u64) -> &Arc<Parts> {
+    pub fn parts(&self, node: u64) -> &Arc<Components> {
         &self.running[&node].parts
     }
 

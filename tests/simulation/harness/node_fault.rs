@@ -120,7 +120,7 @@ impl Cluster {
     /// not so within the limit of a fault that has just begun, plus any explicit eviction timeout.
     pub async fn expect_service(&self, fault: NodeFault, node: u64, streams: &[String]) -> Result<u64> {
         let start = Instant::now();
-        let timeout = if self.fast_failover { Duration::ZERO } else { self.config(node).evict_after };
+        let timeout = if self.fast_failover { Duration::ZERO } else { self.config(node).cluster.evict_after };
         // A broken link has two ends.
         let suspects = if fault == NodeFault::CutLink { vec![node, 1 + node % 3] } else { vec![node] };
         loop {

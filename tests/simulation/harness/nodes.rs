@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use headwater_harness::eventually;
 use headwater_metadata::Session;
 use headwater_node_api::Phase;
-use headwater_node_server::config::ServeConfig;
+use headwater_node_server::Settings;
 use std::time::Duration;
 
 pub const NODES: [u64; 3] = [1, 2, 3];
@@ -21,7 +21,7 @@ impl Cluster {
         for node in 1..=count {
             self.start(node).await;
         }
-        let voters = self.config(1).voters.min(self.running.len());
+        let voters = self.config(1).cluster.voters.min(self.running.len());
         until(|| self.parts(1).metadata.status().voters.len() == voters).await;
     }
 
@@ -39,9 +39,9 @@ impl Cluster {
     }
 
     /// Like [`Cluster::start_three`], with further changes to the configuration.
-    pub async fn start_three_with(&mut self, evict_after: u64, change: fn(&mut ServeConfig)) -> Result<()> {
-        let configure = move |config: &mut ServeConfig| {
-            config.evict_after = Duration::from_secs(evict_after);
+    pub async fn start_three_with(&mut self, evict_after: u64, change: fn(&mut Settings)) -> Result<()> {
+        let configure = move |config: &mut Settings| {
+            config.cluster.evict_after = Duration::from_secs(evict_after);
             change(config);
         };
         operator::start_with(self, 3, configure).await

@@ -4,7 +4,7 @@ pub use super::command::Output;
 
 use super::{Cluster, client_url, machine, url};
 use anyhow::{Result, ensure};
-use headwater_node_server::config::ServeConfig;
+use headwater_node_server::Settings;
 use std::time::Duration;
 
 /// Starts nodes 1 to `count`, and waits until streams can be placed on all of them.
@@ -14,18 +14,21 @@ pub async fn start(cluster: &mut Cluster, count: u64) -> Result<()> {
 
 /// Like [`start`], with one node for each weight.
 pub async fn start_with_slots(cluster: &mut Cluster, slots: &'static [u32]) -> Result<()> {
-    start_with(cluster, slots.len() as u64, |config| config.slots = slots[config.node.0 as usize - 1]).await
+    start_with(cluster, slots.len() as u64, |config| {
+        config.node.slots = slots[config.node.node_id as usize - 1]
+    })
+    .await
 }
 
 /// Like [`start`], with changes to the configuration.
 pub async fn start_with(
     cluster: &mut Cluster,
     count: u64,
-    change: impl Fn(&mut ServeConfig) + 'static,
+    change: impl Fn(&mut Settings) + 'static,
 ) -> Result<()> {
     cluster.configure(move |config| {
         // Redirects then use the same URLs as direct requests.
-        config.advertise = Some(client_url(config.node.0));
+        config.client.advertise = Some(client_url(config.node.node_id));
         change(config);
     });
     cluster.bootstrap(count).await;

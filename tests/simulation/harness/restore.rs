@@ -64,7 +64,8 @@ impl Cluster {
 
     pub async fn plan_restore(&mut self, machine: &str, node: u64) -> Result<PlannedRestore> {
         let (process, env, stores) = self.process(machine, node);
-        let options = RestoreOptions { data: self.config(node).data, node: NodeId(node), secret: Vec::new() };
+        let options =
+            RestoreOptions { data: self.config(node).node.data, node: NodeId(node), secret: Vec::new() };
         let restore = process.spawn(async { Restore::plan(env, stores, options, &|_| {}).await }).await??;
         Ok(PlannedRestore { machine: machine.to_owned(), node, restore, process })
     }

@@ -17,7 +17,7 @@ use headwater_harness::sse::Events;
 use headwater_harness::{Client, eventually};
 use headwater_metadata::Session;
 use headwater_node_api::Phase;
-use headwater_node_server::compat::Parts;
+use headwater_node_server::Components;
 use headwater_node_server::config::Routing;
 use http::Method;
 use std::cell::RefCell;
@@ -104,9 +104,9 @@ impl Simulation {
     async fn start(&mut self) {
         let seed = self.seed;
         self.cluster.configure(move |config| {
-            config.routing = Routing::Forward;
+            config.client.routing = Routing::Forward;
             set_evict_after(seed, config, 1);
-            config.sse_life = Duration::from_secs(3_600);
+            config.client.sse_life = Duration::from_secs(3_600);
         });
         self.cluster.max_store_latency_ms = self.random.below(10);
         NODES.into_iter().for_each(|node| self.plant_bug(node));
@@ -170,7 +170,7 @@ impl Simulation {
 }
 
 /// The running process of each node.
-struct Processes(RefCell<BTreeMap<u64, Arc<Parts>>>);
+struct Processes(RefCell<BTreeMap<u64, Arc<Components>>>);
 
 impl Processes {
     /// The session that a node serves, unless any node knows that it has ended.

@@ -76,10 +76,10 @@ impl Simulation {
         let idle_close = Duration::from_secs(if random.below(2) == 0 { 1 } else { 600 });
         cluster.configure(move |config| {
             set_evict_after(seed, config, 2);
-            config.snapshot_every = snapshot_every;
-            config.idle_close = idle_close;
+            config.cluster.snapshot_every = snapshot_every;
+            config.storage.idle_close = idle_close;
             // Nodes find each other through the store.
-            config.join.clear();
+            config.cluster.join.clear();
         });
         cluster.max_store_latency_ms = 2 + random.below(60);
         cluster.world.shared_disk().set_slow(Duration::from_millis(random.below(10)));
@@ -168,7 +168,7 @@ impl Simulation {
         self.plant_bug(host.node);
         self.choose_wal_store();
         let mut config = self.cluster.config(host.node);
-        config.advertise = Some(client_url(host.machine));
+        config.client.advertise = Some(client_url(host.machine));
         self.cluster
             .try_start_on(&machine(host.machine), config)
             .await

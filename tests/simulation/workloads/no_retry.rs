@@ -55,7 +55,7 @@ pub fn simulate(seed: u64, options: Options) -> Report {
 
 async fn start(seed: u64, cluster: &mut Cluster, random: &mut Random) {
     cluster.configure(move |config| {
-        config.routing = Routing::Forward;
+        config.client.routing = Routing::Forward;
         set_evict_after(seed, config, 2);
     });
     cluster.max_store_latency_ms = 5 + random.below(25);

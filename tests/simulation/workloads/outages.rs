@@ -76,9 +76,9 @@ async fn start(seed: u64, cluster: &mut Cluster, random: &mut Random) {
     );
     cluster.configure(move |config| {
         set_evict_after(seed, config, 1);
-        config.idle_close = Duration::from_secs(3600);
-        for (key, value) in labels[config.node.0 as usize - 1] {
-            config.labels.insert(key.to_owned(), value.to_owned());
+        config.storage.idle_close = Duration::from_secs(3600);
+        for (key, value) in labels[config.node.node_id as usize - 1] {
+            config.node.label.push(vec![(key.to_owned(), value.to_owned())]);
         }
     });
     cluster.start_in_zones(&zones).await;

@@ -34,8 +34,8 @@ async fn run(seed: u64, mut cluster: Cluster) -> Result<()> {
     let configured = slots.clone();
     cluster.configure(move |config| {
         set_evict_after(seed, config, 1);
-        config.slots = configured[&config.node.0];
-        config.idle_close = Duration::from_secs(10);
+        config.node.slots = configured[&config.node.node_id];
+        config.storage.idle_close = Duration::from_secs(10);
     });
     cluster.bootstrap(nodes).await;
     let entry = 1 + random.below(nodes);

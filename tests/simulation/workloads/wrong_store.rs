@@ -181,8 +181,8 @@ impl Simulation {
         }
         let mut config = self.cluster.config(node);
         // Without --join, an empty directory and an empty store are a new cluster.
-        if config.node == NodeId(1) {
-            config.join = vec![format!("n2:{}", crate::harness::PEER_PORT)];
+        if config.node_id() == NodeId(1) {
+            config.cluster.join = vec![format!("n2:{}", crate::harness::PEER_PORT)];
         }
         self.cluster.launch(&machine(node), config)
     }

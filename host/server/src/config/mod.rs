@@ -2,7 +2,6 @@
 
 mod formats;
 
-pub use crate::compat::{ServeArgs, ServeConfig};
 pub use formats::{LogFormat, WalForm};
 pub use headwater_node_api::values::*;
 pub use headwater_node_http::{Routing, parse_origin};

@@ -33,16 +33,14 @@ impl Credentials {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compat::{ServeConfig, settings};
-    use headwater_metadata::NodeId;
+    use crate::Settings;
 
     #[tokio::test]
     async fn the_token_survives_a_restart_unless_it_is_damaged() {
         let env = headwater_env::sim::World::new(1).env("n");
         let data = Path::new("/data");
         env.disk.create_dir_all(data).unwrap();
-        let settings =
-            settings(ServeConfig::local(NodeId(1), data, "memory://"), &["--auth=required"]).unwrap();
+        let settings = Settings::in_memory(&["--auth=required"]).unwrap();
         let start = || {
             let credentials = Credentials::load(&settings, &env).unwrap();
             credentials.save_admin_token(&env, data).unwrap();

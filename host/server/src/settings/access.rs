@@ -168,12 +168,10 @@ fn positive_size(text: &str) -> Result<NonZeroU64, String> {
 
 #[cfg(test)]
 mod tests {
-    use crate::compat::{ServeConfig, settings};
-    use headwater_metadata::NodeId;
+    use crate::Settings;
 
     #[test]
     fn invalid_combinations_name_the_flag() {
-        let config = ServeConfig::local(NodeId(1), "/data", "memory://");
         for flags in [
             "--public-prefix /a/",
             "--public-prefix a --auth required",
@@ -186,7 +184,7 @@ mod tests {
             "--admin-read-token-file token",
         ] {
             let flags: Vec<_> = flags.split(' ').collect();
-            let error = settings(config.clone(), &flags).and_then(|settings| settings.check()).unwrap_err();
+            let error = Settings::in_memory(&flags).and_then(|settings| settings.check()).unwrap_err();
             assert!(error.0.contains(flags[0]), "{error}");
         }
     }
@@ -194,10 +192,8 @@ mod tests {
     #[test]
     fn a_listener_beyond_loopback_needs_a_choice() {
         let check = |listen: &str, flags: &[&str]| {
-            let mut config = ServeConfig::local(NodeId(1), "/data", "memory://");
-            config.listen = listen.parse().unwrap();
-            config.advertise = Some("http://node.example".to_owned());
-            settings(config, flags).unwrap().check()
+            let listener = ["--listen", listen, "--advertise", "http://node.example"];
+            Settings::in_memory(&[&listener, flags].concat()).unwrap().check()
         };
 
         for listen in ["0.0.0.0:1", "[::]:1", "10.0.0.1:1", "[fd00::1]:1", "[::ffff:10.0.0.1]:1"] {

@@ -4,10 +4,10 @@
 mod access;
 mod flags;
 mod mode;
+mod parse;
 mod secrets;
 mod single;
 
-pub(crate) use flags::as_duration;
 pub(crate) use mode::Mode;
 pub use single::{Platform, SingleDefaults};
 

@@ -1,7 +1,6 @@
 //! Configuration defaults, validation and error messages.
 
 use super::*;
-use crate::compat::{ServeArgs, ServeConfig, settings};
 use clap::Parser;
 
 #[derive(Parser)]
@@ -150,8 +149,8 @@ fn defaults_match_the_frontend() {
 
 #[test]
 fn a_wal_store_is_separate_and_durable() {
-    let config = ServeConfig::local(NodeId(1), "/data", "s3://bucket/prefix");
-    let with = |url| settings(config.clone(), &["--wal-store", url]).unwrap();
+    let required = ["--node-id=1", "--data=/data", "--store=s3://bucket/prefix"];
+    let with = |url| Settings::from_flags(&[&required[..], &["--wal-store", url]].concat()).unwrap();
     assert_eq!(with("s3://bucket/wal").wal_store(), Some("s3://bucket/wal"));
     assert_eq!(with("s3://bucket/prefix/").wal_store(), None);
     assert!(with("memory://").check().unwrap_err().0.contains("--wal-store"));
@@ -159,7 +158,6 @@ fn a_wal_store_is_separate_and_durable() {
 
 #[test]
 fn invalid_values_name_the_flag() {
-    let config = ServeConfig::local(NodeId(1), "/data", "memory://");
     for flag in [
         ["--max-catch-up", "0"],
         ["--max-catch-up", "lots"],
@@ -169,35 +167,17 @@ fn invalid_values_name_the_flag() {
         ["--peer-rtt", "1s"],
         ["--wal-interval", "2s"],
     ] {
-        let error = settings(config.clone(), &flag).and_then(|settings| settings.check()).unwrap_err();
+        let error = Settings::in_memory(&flag).and_then(|settings| settings.check()).unwrap_err();
         assert!(error.0.contains(flag[0]), "{error}");
     }
 }
 
 #[test]
-fn released_arguments_parse_like_the_settings() {
-    #[derive(Parser)]
-    struct Released {
-        #[command(flatten)]
-        serve: ServeArgs,
-    }
-    let line = "x --node-id 1 --data /d --store file:///s --label a=1,b=2 --join n2:1,n3:1 --no-rejoin \
-                --max-connections 9 --routing forward --long-poll 3s";
-    let config = Released::try_parse_from(line.split(' ')).unwrap().serve.config().unwrap();
-    let expected = serde_json::to_value(Wrapper::try_parse_from(line.split(' ')).unwrap().serve).unwrap();
-    for (key, value) in serde_json::to_value(&config).unwrap().as_object().unwrap() {
-        assert_eq!(expected.get(key), Some(value), "{key}");
-    }
-    assert_eq!(serde_json::to_value(settings(config, &[]).unwrap()).unwrap(), expected);
-    assert!(Released::try_parse_from(line.split(' ').chain(["--peer-rtt", "1ms"])).is_err());
-}
-
-#[test]
-fn single_applies_to_a_released_configuration() {
-    let config = ServeConfig::local(NodeId(7), "/data", "s3://bucket");
-    let single = settings(config.clone(), &["--single"]).unwrap();
+fn single_changes_the_defaults() {
+    let flags = ["--node-id=7", "--data=/data", "--store=s3://bucket", "--single"];
+    let single = Settings::from_flags(&flags).unwrap();
     assert!(single.cluster.auto_restore && single.access.is_required());
     assert_eq!((single.node.node_id, single.process.drain_timeout.as_secs()), (7, 3));
     assert!(single.check().unwrap_err().0.contains("HEADWATER_APP_TOKEN"));
-    settings(config, &["--single", "--auth", "none"]).unwrap().check().unwrap();
+    Settings::from_flags(&[&flags[..], &["--auth=none"]].concat()).unwrap().check().unwrap();
 }

@@ -35,7 +35,7 @@ use headwater_node_transport::{Resolver, Transport};
 use headwater_policy::Policies;
 use headwater_raft::{ClusterId, DataDir, DirError, Metadata, StartError};
 use headwater_store::{Generation, Store, Stores};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
@@ -187,7 +187,6 @@ fn assemble(startup: Startup, products: Products, origin: Origin) -> Node {
         initial_policy,
         tasks,
         traces,
-        released: OnceLock::new(),
     }
 }
 

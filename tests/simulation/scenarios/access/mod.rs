@@ -55,10 +55,10 @@ impl Cluster {
     async fn start_secured(&mut self, flags: &[&'static str]) -> Result<()> {
         self.flags = [&["--auth", "required", "--admin-read-token-file", "/etc/read"], flags].concat();
         self.configure(|config| {
-            config.admin_token_file = Some("/etc/admin".into());
-            config.advertise = Some(url(config.node.0, ""));
-            config.slots = u32::from(config.node.0 == OWNER);
-            config.evict_after = std::time::Duration::from_secs(30);
+            config.admin.admin_token_file = Some("/etc/admin".into());
+            config.client.advertise = Some(url(config.node.node_id, ""));
+            config.node.slots = u32::from(config.node.node_id == OWNER);
+            config.cluster.evict_after = std::time::Duration::from_secs(30);
         });
         NODES.into_iter().try_for_each(|node| self.write_admin_tokens(node))?;
         self.bootstrap(3).await;

@@ -26,7 +26,7 @@ fn the_owner_checks_the_token_of_each_append_in_a_batch() {
         cluster.kill(ENTRY);
         cluster.flags.clear();
         let mut config = cluster.config(ENTRY);
-        config.routing = Routing::Forward;
+        config.client.routing = Routing::Forward;
         cluster.try_start(config).await?;
         cluster.wait_until_serving(ENTRY).await;
         for (token, status) in [(&*root, 204), ("", 401), ("nonsense", 401), (&*reader, 403), (&*root, 204)] {

@@ -66,8 +66,8 @@ fn the_webhook_key_survives_a_kill_just_after_a_rotation_of_the_cluster_secret()
     scenario(async |cluster| {
         cluster.flags = vec!["--auto-restore", "--secondary-secret-file", "/etc/secondary"];
         cluster.configure(|config| {
-            config.cluster_secret_file = Some("/etc/primary".into());
-            config.allow_loopback_webhooks = true;
+            config.cluster.cluster_secret_file = Some("/etc/primary".into());
+            config.client.allow_loopback_webhooks = true;
         });
         replace_with_secrets(cluster, ["old", "unused"]).await?;
         cluster.subscribe_worker().await?;

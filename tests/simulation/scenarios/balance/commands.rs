@@ -24,7 +24,7 @@ async fn expect(cluster: &Cluster, line: &str, code: u8, texts: &[&str]) -> Resu
 #[test]
 fn an_operator_finds_and_fixes_a_misplaced_stream() {
     scenario(async |cluster| {
-        start_with(cluster, 2, |config| config.voters = 1).await?;
+        start_with(cluster, 2, |config| config.cluster.voters = 1).await?;
         require_gpu(cluster, "2").await?;
         placed_stream(cluster, 2, "/gpu/a%20b").await?;
 

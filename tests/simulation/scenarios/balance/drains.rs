@@ -170,8 +170,8 @@ fn a_drain_survives_a_small_target_and_sigterm() {
     scenario(async |cluster| {
         add_latency(cluster, 3);
         start_with(cluster, 3, |config| {
-            config.slots = u32::from(config.node.0 == 1);
-            config.max_open = if config.node.0 == 2 { 10 } else { 1000 };
+            config.node.slots = u32::from(config.node.node_id == 1);
+            config.storage.max_open = if config.node.node_id == 2 { 10 } else { 1000 };
         })
         .await?;
         let names = placed_streams(cluster, "/moves/", scale("HEADWATER_STREAMS", 20, 100) as usize).await?;

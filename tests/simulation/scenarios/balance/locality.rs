@@ -13,7 +13,7 @@ fn within_a_minute(cluster: &Cluster) -> Locality {
 }
 
 async fn start_forwarding(cluster: &mut Cluster) -> Result<()> {
-    cluster.start_three_with(5, |config| config.routing = Routing::Forward).await
+    cluster.start_three_with(5, |config| config.client.routing = Routing::Forward).await
 }
 
 #[test]

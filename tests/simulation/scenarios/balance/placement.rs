@@ -42,7 +42,8 @@ fn counts(owners: &BTreeMap<String, u64>) -> [i64; 3] {
 #[test]
 fn streams_follow_the_weights() {
     scenario(async |cluster| {
-        start_with(cluster, 3, |config| config.slots = if config.node.0 == 1 { 4 } else { 1 }).await?;
+        start_with(cluster, 3, |config| config.node.slots = if config.node.node_id == 1 { 4 } else { 1 })
+            .await?;
         add_latency(cluster);
         let sixth: u16 = if is_long() { 167 } else { 30 };
         fill(cluster, "/weights/first", (6 * sixth).into()).await?;
@@ -57,7 +58,7 @@ fn streams_follow_the_weights() {
         ensure!(owners(cluster, "/weights/first").await? == first, "a new weight moved placed streams");
         cluster.kill(2);
         cluster.restart(2).await?;
-        ensure!(cluster.parts(2).config.slots == 1, "the node did not restart with --slots 1");
+        ensure!(cluster.parts(2).settings.node.slots == 1, "the node did not restart with --slots 1");
         let node = cluster.api(2).node(2).await?;
         ensure!(node["slots"] == 4, "the restart reset the weight: {node}");
         // Nodes 1 and 3 already have more than their share of 4:4:1, so node 2 gets the next ones.

@@ -18,7 +18,7 @@ async fn owners(cluster: &Cluster) -> Result<Vec<(Value, Value)>> {
 #[test]
 fn restart_in_place_moves_no_stream() {
     scenario(async |cluster| {
-        cluster.start_three_with(20, |config| config.drain_timeout = Duration::ZERO).await?;
+        cluster.start_three_with(20, |config| config.process.drain_timeout = Duration::ZERO).await?;
         for number in 0..scale("HEADWATER_STREAMS", 12, 45) {
             cluster.open_stream(&format!("/{number}")).await?;
         }
@@ -44,7 +44,7 @@ fn restart_in_place_moves_no_stream() {
 #[test]
 fn crash_of_the_rebalancing_node_leaves_no_pending_transfer() {
     scenario(async |cluster| {
-        cluster.start_three_with(3, |config| config.slots = u32::from(config.node.0 == 1)).await?;
+        cluster.start_three_with(3, |config| config.node.slots = u32::from(config.node.node_id == 1)).await?;
         let api = cluster.api(1);
         let streams: Vec<_> = (0..40).map(|number| format!("/{number}")).collect();
         for stream in &streams {

@@ -32,10 +32,11 @@ struct Tenant {
 async fn start_with_tokens(cluster: &mut Cluster, max_connections: Option<usize>) -> Result<()> {
     cluster.flags.extend(["--auth", "required"]);
     cluster.configure(move |config| {
-        config.admin_token_file = Some("/etc/admin".into());
-        (config.slots, config.routing) = (u32::from(config.node.0 == OWNER), Routing::Forward);
-        config.max_connections = max_connections;
-        config.max_live = if max_connections.is_some() { 100 } else { 6 };
+        config.admin.admin_token_file = Some("/etc/admin".into());
+        (config.node.slots, config.client.routing) =
+            (u32::from(config.node.node_id == OWNER), Routing::Forward);
+        config.client.max_connections = max_connections;
+        config.client.max_live = if max_connections.is_some() { 100 } else { 6 };
     });
     for node in [OWNER, ENTRY] {
         let disk = cluster.world.env(&machine(node)).disk;

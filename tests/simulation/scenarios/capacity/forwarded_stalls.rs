@@ -22,7 +22,7 @@ struct Stalled {
 /// Returns the text of `/large`, which compresses to no less than 3/4.
 async fn start(cluster: &mut Cluster) -> Result<Vec<u8>> {
     cluster.flags = vec!["--memory-limit", "128MiB"];
-    cluster.configure(|config| config.routing = Routing::Forward);
+    cluster.configure(|config| config.client.routing = Routing::Forward);
     for node in 1..=NODES {
         cluster.start_ready(node).await;
     }

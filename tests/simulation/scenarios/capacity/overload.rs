@@ -38,7 +38,7 @@ async fn expect_closed(sockets: Vec<Socket>, status: u16) -> Result<()> {
 }
 
 async fn start_with_eight_connections(cluster: &mut Cluster) -> Result<()> {
-    cluster.configure(|config| config.max_connections = Some(8));
+    cluster.configure(|config| config.client.max_connections = Some(8));
     cluster.bootstrap(1).await;
     assert_eq!(status(cluster, "PUT", "/a", 1).await?, 201);
     sleep_ms(100).await;
@@ -148,8 +148,8 @@ fn a_forwarding_node_limits_its_live_readers() {
     scenario(async |cluster| {
         cluster
             .start_three_with(5, |config| {
-                config.routing = Routing::Forward;
-                config.max_live = if config.node.0 == 1 { 2 } else { 100 };
+                config.client.routing = Routing::Forward;
+                config.client.max_live = if config.node.node_id == 1 { 2 } else { 100 };
             })
             .await?;
         cluster.open_stream_on(2, "/a").await?;

@@ -27,8 +27,8 @@ fn get(query: &str) -> String {
 
 async fn start_single_node(cluster: &mut Cluster) -> Result<()> {
     cluster.configure(|config| {
-        config.client_timeout = CLIENT_TIMEOUT;
-        config.sse_life = Duration::from_secs(1);
+        config.client.client_timeout = CLIENT_TIMEOUT;
+        config.client.sse_life = Duration::from_secs(1);
     });
     cluster.bootstrap(1).await;
     cluster.open_stream("/slow").await.map(|_| ())
@@ -173,7 +173,7 @@ async fn stall_repeatedly(cluster: &Cluster, node: u64, port: u16, bytes: &str, 
 #[test]
 fn slow_clients_affect_neither_other_clients_nor_the_leader() {
     scenario(async |cluster| {
-        cluster.start_three_with(5, |config| config.client_timeout = CLIENT_TIMEOUT).await?;
+        cluster.start_three_with(5, |config| config.client.client_timeout = CLIENT_TIMEOUT).await?;
         let cluster = &*cluster;
         let (client, leader) = (cluster.client(), cluster.wait_for_leader().await);
         client.create(url(1, "/slow")).await?;

@@ -10,7 +10,8 @@ use futures_util::future::try_join_all;
 use headwater_env::Connection;
 use headwater_harness::raw::request;
 use headwater_harness::sse::Events;
-use headwater_node_server::config::{Routing, ServeConfig};
+use headwater_node_server::Settings;
+use headwater_node_server::config::Routing;
 use http_body_util::{BodyExt, Empty};
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -26,10 +27,10 @@ pub(super) const RELAY: u64 = 2;
 
 pub(super) async fn start(cluster: &mut Cluster) -> Result<()> {
     cluster.flags = vec!["--memory-limit", "128MiB"];
-    let configure = |config: &mut ServeConfig| {
-        config.routing = Routing::Forward;
-        config.sse_life = Duration::from_secs(600);
-        config.client_timeout = Duration::from_secs(300);
+    let configure = |config: &mut Settings| {
+        config.client.routing = Routing::Forward;
+        config.client.sse_life = Duration::from_secs(600);
+        config.client.client_timeout = Duration::from_secs(300);
     };
     cluster.start_three_with(5, configure).await
 }

@@ -20,7 +20,7 @@ fn streams_end_on_time_on_nodes_whose_clocks_differ() {
         // The first node is the leader.
         set_clock(cluster, 1, HOUR_MS);
         set_clock(cluster, 2, -HOUR_MS);
-        cluster.start_three_with(5, |config| config.idle_close = QUICK_RELEASE).await?;
+        cluster.start_three_with(5, |config| config.storage.idle_close = QUICK_RELEASE).await?;
         sleep_ms(2_000).await;
         let moved = try_join_all(NODES.map(|node| renew_and_move(cluster, node)));
         let unwritten = try_join_all(NODES.map(|node| create_and_wait(cluster, node)));
@@ -33,7 +33,7 @@ fn streams_end_on_time_on_nodes_whose_clocks_differ() {
 fn a_skew_that_expiry_tolerates_closes_no_stream_early() {
     scenario(async |cluster| {
         set_clock(cluster, 1, -1_500);
-        cluster.start_three_with(5, |config| config.idle_close = QUICK_RELEASE).await?;
+        cluster.start_three_with(5, |config| config.storage.idle_close = QUICK_RELEASE).await?;
         sleep_ms(2_000).await;
         let moved = try_join_all(NODES.map(|node| renew_and_move(cluster, node)));
         // Enough for each node to own a stream that each other one has created.

@@ -69,7 +69,7 @@ fn rows_show_the_close_after_one_commit() {
 #[test]
 fn rows_show_a_close_without_data_while_the_stream_stays_open_on_its_owner() {
     scenario(async |cluster| {
-        cluster.configure(|config| config.idle_close = Duration::from_secs(3_600));
+        cluster.configure(|config| config.storage.idle_close = Duration::from_secs(3_600));
         start(cluster).await;
         cluster.open_stream("/s").await?;
         sleep_ms(12_000).await;

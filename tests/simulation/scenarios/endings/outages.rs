@@ -77,7 +77,7 @@ fn the_downtime_of_a_whole_cluster_restarts_the_wait() {
 }
 
 async fn interrupt(cluster: &mut Cluster, downtime: Downtime, return_after: Duration) -> Result<()> {
-    cluster.configure(|config| config.idle_close = QUICK_RELEASE);
+    cluster.configure(|config| config.storage.idle_close = QUICK_RELEASE);
     cluster.start(1).await;
     let began = Instant::now();
     create_idle(cluster).await?;
@@ -150,7 +150,7 @@ fn a_store_outage_at_the_limit_restarts_the_wait_although_nobody_appends() {
 fn a_store_outage_restarts_the_wait_of_streams_that_are_not_open() {
     for outage in [StoreOutage::Hangs, StoreOutage::Fails] {
         scenario_on(Wal::Objects, async |cluster| {
-            cluster.configure(|config| config.idle_close = QUICK_RELEASE);
+            cluster.configure(|config| config.storage.idle_close = QUICK_RELEASE);
             cluster.start(1).await;
             let began = Instant::now();
             create_idle(cluster).await?;
@@ -242,7 +242,7 @@ fn a_store_outage_that_only_the_owner_sees_restarts_the_wait() {
 fn a_lost_quorum_restarts_the_wait_of_streams_that_are_not_open() {
     for (is_partition, return_after) in [(true, 8), (true, 14), (false, 14)] {
         scenario(async |cluster| {
-            cluster.start_three_with(5, |config| config.idle_close = QUICK_RELEASE).await?;
+            cluster.start_three_with(5, |config| config.storage.idle_close = QUICK_RELEASE).await?;
             let began = Instant::now();
             create_idle(cluster).await?;
             let leader = cluster.wait_for_leader().await;

@@ -31,8 +31,8 @@ const CREATED: (&str, Option<&str>) = ("/created", Some("failed"));
 async fn start(cluster: &mut Cluster) -> Result<()> {
     cluster
         .start_three_with(5, |config| {
-            config.routing = Routing::Forward;
-            config.slots = u32::from(config.node.0 != ENTRY);
+            config.client.routing = Routing::Forward;
+            config.node.slots = u32::from(config.node.node_id != ENTRY);
         })
         .await
 }
@@ -211,7 +211,7 @@ fn the_reason_survives_a_failover_and_a_restore_before_its_commit() {
 #[test]
 fn the_reason_survives_a_restart_and_a_restore_after_its_commit() {
     scenario(async |cluster| {
-        cluster.configure(|config| config.snapshot_every = 5);
+        cluster.configure(|config| config.cluster.snapshot_every = 5);
         cluster.start(1).await;
         close_in_every_way(cluster).await?;
         cluster.stop(1).await;

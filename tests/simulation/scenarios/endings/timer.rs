@@ -38,7 +38,7 @@ fn appends_restart_the_timer_and_other_requests_do_not() {
 #[test]
 fn a_reader_waits_at_most_two_seconds_longer_on_any_node() {
     scenario(async |cluster| {
-        cluster.start_three_with(5, |config| config.idle_close = QUICK_RELEASE).await?;
+        cluster.start_three_with(5, |config| config.storage.idle_close = QUICK_RELEASE).await?;
         let mut checks = Vec::new();
         for node in NODES {
             // The readers arrive early, just before the limit and at the limit.
@@ -64,7 +64,7 @@ async fn read_after(cluster: &Cluster, node: u64, delay_ms: u64, is_written: boo
 fn streams_without_a_reader_end_within_thirty_seconds() {
     for idle_close in [QUICK_RELEASE, Duration::from_secs(600)] {
         scenario(async |cluster| {
-            cluster.configure(move |config| config.idle_close = idle_close);
+            cluster.configure(move |config| config.storage.idle_close = idle_close);
             cluster.start_with_defaults().await;
             let client = cluster.client();
             let began = Instant::now();
@@ -101,7 +101,7 @@ fn hundreds_of_streams_that_are_due_together_end_within_thirty_seconds() {
 #[test]
 fn a_release_keeps_the_last_renewal() {
     scenario(async |cluster| {
-        cluster.start_three_with(5, |config| config.idle_close = QUICK_RELEASE).await?;
+        cluster.start_three_with(5, |config| config.storage.idle_close = QUICK_RELEASE).await?;
         open(cluster, "/appended").await?;
         open(cluster, "/renewed").await?;
         create(cluster, "/unwritten").await?;
@@ -186,7 +186,7 @@ async fn race(cluster: &Cluster, is_append: bool, delay_ms: u64) -> Result<bool>
 #[test]
 fn a_subscription_sees_the_same_as_for_an_ordinary_close() {
     scenario(async |cluster| {
-        cluster.configure(|config| config.allow_loopback_webhooks = true);
+        cluster.configure(|config| config.client.allow_loopback_webhooks = true);
         cluster.start(1).await;
         let calls = cluster.receive_webhooks().await;
         cluster.subscribe_worker().await?;

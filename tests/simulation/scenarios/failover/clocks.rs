@@ -60,7 +60,7 @@ fn isolated_owner_stops_before_its_successor_starts_despite_clock_skew() {
             cluster.world.set_offsets(&format!("n{node}"), Offsets { wall_ms, ..Offsets::default() });
             cluster.clock_rate(node, per_mille);
         }
-        cluster.start_three_with(3, |config| config.long_poll = Duration::from_secs(1)).await?;
+        cluster.start_three_with(3, |config| config.client.long_poll = Duration::from_secs(1)).await?;
         // One writer or producer per node, so both sides of the partition receive appends.
         let shape = Shape {
             streams: scale("HEADWATER_STREAMS", 1, 4),

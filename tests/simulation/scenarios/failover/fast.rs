@@ -149,7 +149,7 @@ fn one_node_recovers_on_a_slow_store_and_leaves_room() {
             reads.filter_map(|event| event.split_once(" get wal/2/")?.1.split(' ').next()).collect();
         let objects = BTreeSet::from_iter(&reads).len();
         // The store has only just become slow, so the first reads are hedged.
-        let stats = [1, 3].into_iter().flat_map(|node| cluster.parts(node).store.request_stats());
+        let stats = [1, 3].into_iter().flat_map(|node| cluster.parts(node).stores.main.request_stats());
         let hedges: u64 = stats.filter(|it| it.method == "get").map(|it| it.hedges).sum();
         let repeated = (reads.len() - objects) as u64;
         ensure!(objects >= 139 && repeated <= hedges.min(12), "{} reads of {objects} objects", reads.len());

@@ -233,7 +233,7 @@ fn repeated_crashes_set_a_node_aside() {
 fn planned_restarts_set_no_node_aside() {
     for drain_timeout in [20, 0].map(Duration::from_secs) {
         scenario_on(Wal::Objects, async |cluster| {
-            cluster.configure(move |config| config.drain_timeout = drain_timeout);
+            cluster.configure(move |config| config.process.drain_timeout = drain_timeout);
             cluster.bootstrap(3).await;
             for _ in 0..4 {
                 cluster.stop(1).await;

@@ -4,7 +4,6 @@ use crate::harness::{Cluster, run, sleep_ms, until};
 use headwater_env::sim::Offsets;
 use headwater_metadata::{Command, Digest, NodeId, Outcome};
 use headwater_node_api::Exit;
-use headwater_node_server::config::ServeConfig;
 use http::{Method, StatusCode};
 use http_body_util::{BodyExt, Full};
 use std::time::Duration;
@@ -105,7 +104,8 @@ fn cluster_shrinks_to_a_single_voter() {
         for node in 1..=3 {
             cluster.stop(node).await;
             cluster.world.kill(&format!("n{node}"));
-            let config = ServeConfig { voters: 1, ..cluster.config(node) };
+            let mut config = cluster.config(node);
+            config.cluster.voters = 1;
             cluster.try_start(config).await.unwrap();
             cluster.wait_until_serving(node).await;
         }

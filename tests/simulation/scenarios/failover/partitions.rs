@@ -140,7 +140,7 @@ fn node_behind_the_purge_point_gets_a_snapshot() {
         let mut cluster = Cluster::new(42);
         for node in 1..=3 {
             let mut config = cluster.config(node);
-            config.snapshot_every = 50;
+            config.cluster.snapshot_every = 50;
             cluster.try_start(config).await.unwrap();
             cluster.wait_until_serving(node).await;
         }

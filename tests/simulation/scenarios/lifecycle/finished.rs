@@ -124,7 +124,7 @@ async fn visit_streams(cluster: &Cluster, node: u64) -> Result<()> {
 fn no_request_keeps_a_finished_stream_open() {
     for loses_owner in [false, true] {
         scenario(async |cluster| {
-            cluster.start_three_with(5, |config| config.routing = Routing::Forward).await?;
+            cluster.start_three_with(5, |config| config.client.routing = Routing::Forward).await?;
             finish_streams(cluster).await?;
             let owner = cluster.agreed_owner(&Visit::Append.stream()).await?;
             if loses_owner {
@@ -162,7 +162,7 @@ fn streams_that_were_abandoned_or_created_closed_do_not_stay_open() {
 #[test]
 fn an_explicit_idle_timeout_holds_for_a_finished_stream_that_is_opened_again() {
     scenario(async |cluster| {
-        cluster.configure(|config| config.idle_close = Duration::from_secs(25));
+        cluster.configure(|config| config.storage.idle_close = Duration::from_secs(25));
         cluster.start(1).await;
         finish_streams(cluster).await?;
         sleep_ms(20_000).await;

@@ -56,7 +56,7 @@ fn finished_streams_are_released_and_leave_a_new_node_its_share() {
 fn an_explicit_timeout_also_holds_for_finished_streams() {
     for (flags, open) in [(vec![], 1), (vec!["--finished-close=1s"], 0)] {
         scenario_on(Wal::Files, async |cluster| {
-            cluster.configure(|config| config.idle_close = Duration::from_secs(60));
+            cluster.configure(|config| config.storage.idle_close = Duration::from_secs(60));
             cluster.flags.clone_from(&flags);
             cluster.start(1).await;
             chat(cluster, 1, 0).await?;
@@ -157,7 +157,7 @@ fn a_create_opens_only_new_unfinished_streams_and_only_briefly() {
 #[test]
 fn a_create_succeeds_without_an_owner_and_evicts_no_stream() {
     scenario_on(Wal::Files, async |cluster| {
-        cluster.configure(|config| config.max_open = 1);
+        cluster.configure(|config| config.storage.max_open = 1);
         cluster.start(1).await;
         activate_probe(cluster, "refuse /refused").await?;
         cluster.open_on_create("/").await;
@@ -196,7 +196,7 @@ fn a_node_that_catches_up_opens_no_old_placement() {
 #[test]
 fn the_requests_to_an_idle_learner_do_not_grow_with_the_cluster() {
     scenario_on(Wal::Files, async |cluster| {
-        cluster.configure(|config| config.slots = (config.node.0 <= 3).into());
+        cluster.configure(|config| config.node.slots = (config.node.node_id <= 3).into());
         cluster.bootstrap(3).await;
         let mut requests = Vec::new();
         for (joining, numbers) in [(4..=4, 0..10), (5..=12, 10..20)] {

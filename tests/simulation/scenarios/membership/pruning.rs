@@ -56,7 +56,7 @@ fn a_paused_process_of_a_pruned_session_acknowledges_nothing_and_exits() {
         cluster.pause(3);
         let mut paused = cluster.detach(3);
         let mut config = cluster.config(3);
-        config.advertise = None;
+        config.client.advertise = None;
         cluster.try_start_on("n4", config).await?;
         cluster.wait_until_serving(3).await;
         let successor = session_of(cluster, 3);

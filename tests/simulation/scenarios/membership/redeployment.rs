@@ -13,7 +13,7 @@ use tokio::time::Instant;
 fn all_nodes_are_replaced_at_once_under_their_own_ids() {
     for (size, voters) in [(3, 3), (2, 3), (1, 3), (1, 1)] {
         scenario(async |cluster| {
-            cluster.configure(move |config| config.voters = voters);
+            cluster.configure(move |config| config.cluster.voters = voters);
             cluster.bootstrap(size).await;
             cluster.open_stream("/a").await?;
             let start = Instant::now();
@@ -41,7 +41,7 @@ fn all_nodes_are_replaced_at_once_under_their_own_ids() {
 #[test]
 fn a_sole_voter_survives_the_death_of_a_successor_with_a_new_id() {
     scenario(async |cluster| {
-        cluster.configure(|config| config.voters = 1);
+        cluster.configure(|config| config.cluster.voters = 1);
         cluster.start_ready(1).await;
         cluster.start_ready(2).await;
         cluster.kill(2);
@@ -125,7 +125,7 @@ fn a_changed_label_flag_applies_and_an_unchanged_one_undoes_no_command() {
         assert_eq!(start(cluster, 'a').await, "rack=7,zone=d");
 
         // Applying one flag keeps the override of another.
-        cluster.configure(|config| config.labels.extend([("region".to_owned(), "eu".to_owned())]));
+        cluster.configure(|config| config.node.label.push(vec![("region".to_owned(), "eu".to_owned())]));
         for _ in 0..2 {
             cluster.stop(3).await;
             assert_eq!(start(cluster, 'a').await, "rack=7,region=eu,zone=d");

@@ -18,8 +18,8 @@ const HOUR_MS: i64 = 3_600_000;
 /// Runs a process of `node` on the machine `host`, and returns the error with which it must end.
 async fn refusal(cluster: &mut Cluster, host: &str, node: u64) -> Result<String> {
     let mut config = cluster.config(node);
-    config.advertise = Some(format!("http://{host}:{CLIENT_PORT}"));
-    config.join = vec![format!("{}:{PEER_PORT}", machine(next(node)))];
+    config.client.advertise = Some(format!("http://{host}:{CLIENT_PORT}"));
+    config.cluster.join = vec![format!("{}:{PEER_PORT}", machine(next(node)))];
     let started = cluster.launch(host, config);
     match timeout(WAIT_TIMEOUT, async { started.await?.wait().await }).await? {
         Ok(exit) => bail!("the process on {host} ended with {exit:?}"),

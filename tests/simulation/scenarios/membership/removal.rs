@@ -77,7 +77,7 @@ fn three_nodes_shrink_to_one_and_grow_again_under_load() {
 #[test]
 fn a_removed_node_stays_out_with_any_directory() {
     scenario(async |cluster| {
-        cluster.start_three_with(5, |config| config.no_rejoin = true).await?;
+        cluster.start_three_with(5, |config| config.cluster.no_rejoin = true).await?;
         cluster.remove_node(3, 3).await?;
         expect(&post(cluster, 2, 3, "remove").await, 200, "removed")?;
         let changes = cluster.metric_sum(&[1, 2], "headwater_raft_membership_changes_total").await?;
@@ -120,7 +120,7 @@ fn force_removes_a_partitioned_node_and_keeps_its_appends() {
 #[test]
 fn the_only_voter_hands_over_to_a_learner() {
     scenario(async |cluster| {
-        cluster.start_three_with(5, |config| config.voters = 1).await?;
+        cluster.start_three_with(5, |config| config.cluster.voters = 1).await?;
         cluster.open_stream_on(1, "/s").await?;
         cluster.remove_node(3, 3).await?;
         cluster.admin(1, Method::POST, "/admin/nodes/2", r#"{"slots":0}"#).await;

@@ -44,7 +44,7 @@ fn replacing_every_node_twice_loses_no_append_and_never_the_quorum() {
 fn all_voters_can_stop_at_once_beside_their_successors() {
     for drain_timeout in [20, 0].map(Duration::from_secs) {
         scenario(async |cluster| {
-            cluster.configure(move |config| config.drain_timeout = drain_timeout);
+            cluster.configure(move |config| config.process.drain_timeout = drain_timeout);
             start_ready(cluster, 6).await;
             cluster.create(1, "/a").await;
             cluster.append(1, "/a", "kept").await;
@@ -77,7 +77,7 @@ fn a_voter_without_a_successor_stops_promptly_and_keeps_its_vote() {
 fn a_new_node_waits_for_the_vote_of_a_host_that_has_just_vanished() {
     scenario(async |cluster| {
         // The vanished node stays registered.
-        cluster.configure(|config| config.evict_after = Duration::from_secs(600));
+        cluster.configure(|config| config.cluster.evict_after = Duration::from_secs(600));
         cluster.bootstrap(3).await;
         cluster.pause(3);
         cluster.start_ready(4).await;
@@ -124,7 +124,8 @@ fn departed_nodes_are_forgotten_except_for_their_epochs() {
 
         until(|| cluster.parts(4).metadata.status().learners.len() < 2).await;
         sleep_ms(25_000).await;
-        let published = Vec::from_iter(cluster.parts(4).store.peers().await?.iter().map(|(node, _)| node.0));
+        let published =
+            Vec::from_iter(cluster.parts(4).stores.main.peers().await?.iter().map(|(node, _)| node.0));
         ensure!(published == [3, 4, 5], "{published:?}");
         let connects = |node| cluster.parts(node).metadata.transport().counters().connects;
         let before = [3, 4, 5].map(connects);
@@ -142,7 +143,7 @@ fn departed_nodes_are_forgotten_except_for_their_epochs() {
 
         cluster.start_ready(1).await;
         sleep_ms(6_000).await;
-        ensure!(cluster.parts(4).store.peers().await?.iter().any(|(node, _)| node.0 == 1));
+        ensure!(cluster.parts(4).stores.main.peers().await?.iter().any(|(node, _)| node.0 == 1));
         let (codes, all) = cluster.diagnose(1).await?;
         ensure!(codes.is_empty(), "{all}");
         Ok(())

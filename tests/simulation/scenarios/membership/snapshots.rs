@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use headwater_harness::eventually;
 
 async fn start_compacting(cluster: &mut Cluster) -> Result<()> {
-    start_with(cluster, 3, |config| config.snapshot_every = 100).await
+    start_with(cluster, 3, |config| config.cluster.snapshot_every = 100).await
 }
 
 /// Proposes `count` metadata commands, each in its own log entry.

@@ -13,7 +13,7 @@ use std::time::Duration;
 const OLD_BUILD: &str = "raft.build.v14";
 
 async fn start_at_version_14(cluster: &mut Cluster) -> Result<Load> {
-    cluster.start_three_with(5, |config| config.snapshot_every = 20).await?;
+    cluster.start_three_with(5, |config| config.cluster.snapshot_every = 20).await?;
     ensure!(cluster.parts(1).metadata.view().version() == 14);
     cluster.set_peer_latency(5);
     let shape = Shape { streams: 3, pause: Duration::from_millis(200), ..Shape::default() };

@@ -46,7 +46,7 @@ async fn kill_leader(cluster: &mut Cluster) -> (u64, Duration) {
 /// Forms a cluster, leaves it idle, fails over, adds a node from a snapshot and removes the leader.
 pub(super) async fn exercise(cluster: &mut Cluster, round_trip: u64, evict_after: u64) -> Result<()> {
     set_round_trip(cluster, round_trip);
-    cluster.start_three_with(evict_after, |config| config.snapshot_every = 10).await?;
+    cluster.start_three_with(evict_after, |config| config.cluster.snapshot_every = 10).await?;
     cluster.open_stream_on(cluster.wait_for_leader().await, "/far").await?;
     stay_idle(cluster, Duration::from_secs(120)).await?;
 

@@ -7,8 +7,8 @@ use http::Method;
 
 fn use_names(cluster: &mut Cluster) {
     cluster.configure(|config| {
-        config.advertise = Some(client_url(config.node.0));
-        config.advertise_peer = Some(format!("{}:{PEER_PORT}", machine(config.node.0)));
+        config.client.advertise = Some(client_url(config.node.node_id));
+        config.cluster.advertise_peer = Some(format!("{}:{PEER_PORT}", machine(config.node.node_id)));
     });
 }
 

@@ -36,7 +36,9 @@ fn stalled_handshakes_time_out_and_block_no_other_connection() {
         let timeout = Duration::from_secs(5);
         install_certificates(cluster).await?;
         cluster.flags = [&TLS[..], &PEER_TLS].concat();
-        cluster.configure(move |config| (config.client_timeout, config.evict_after) = (timeout, timeout));
+        cluster.configure(move |config| {
+            (config.client.client_timeout, config.cluster.evict_after) = (timeout, timeout)
+        });
         cluster.bootstrap(1).await;
 
         let (start, mut stalled) = (Instant::now(), Vec::new());

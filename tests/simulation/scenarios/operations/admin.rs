@@ -2,7 +2,6 @@
 
 use crate::harness::{Cluster, run, sleep_ms, until};
 use headwater_metadata::{Answer, Command, NodeId, Outcome};
-use headwater_node_server::config::ServeConfig;
 use headwater_store::testing::{Fault, Op};
 use http::{Method, StatusCode};
 use std::time::Duration;
@@ -45,7 +44,8 @@ fn only_client_requests_keep_a_stream_open() {
     run(async {
         let mut cluster = Cluster::new(37);
         for node in 1..=3 {
-            let config = ServeConfig { idle_close: Duration::from_secs(2), ..cluster.config(node) };
+            let mut config = cluster.config(node);
+            config.storage.idle_close = Duration::from_secs(2);
             cluster.try_start(config).await.unwrap();
             cluster.wait_until_serving(node).await;
         }
@@ -246,7 +246,7 @@ fn a_token_protects_everything_but_the_probes() {
         let env = cluster.world.env("n1");
         env.disk.write_atomic("/token".as_ref(), b"secret\n").unwrap();
         let mut config = cluster.config(1);
-        config.admin_token_file = Some("/token".into());
+        config.admin.admin_token_file = Some("/token".into());
         cluster.try_start(config).await.unwrap();
         cluster.wait_until_serving(1).await;
         assert_eq!(cluster.admin(1, Method::GET, "/ready", "").await.status, StatusCode::OK);

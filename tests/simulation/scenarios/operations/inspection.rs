@@ -20,7 +20,7 @@ async fn tail(cluster: &Cluster, node: u64, stream: &str, offset: &Value) -> Res
 #[test]
 fn tail_returns_the_newest_messages_through_any_node() {
     scenario(async |cluster| {
-        start_with(cluster, 2, |config| config.slots = u32::from(config.node.0 == 1)).await?;
+        start_with(cluster, 2, |config| config.node.slots = u32::from(config.node.node_id == 1)).await?;
         let client = cluster.client();
         let url = url(1, "/log");
         let remote = 2;
@@ -62,7 +62,7 @@ fn tail_returns_the_newest_messages_through_any_node() {
 #[test]
 fn a_long_message_is_read_whole_through_any_node() {
     scenario(async |cluster| {
-        start_with(cluster, 2, |config| config.slots = u32::from(config.node.0 == 1)).await?;
+        start_with(cluster, 2, |config| config.node.slots = u32::from(config.node.node_id == 1)).await?;
         let client = cluster.client();
         let send = |method| client.request(method, url(1, "/log")).content_type("application/json");
         let long = json!("x".repeat(10_000)).to_string();

@@ -43,8 +43,8 @@ fn expect_via(stream: &Value, rate: &str, expected: [f64; 3]) -> Result<()> {
 
 fn attributes_appends_and_readers(routing: Routing) {
     scenario(async |cluster| {
-        let configure: fn(&mut headwater_node_server::config::ServeConfig) = match routing {
-            Routing::Forward => |config| config.routing = Routing::Forward,
+        let configure: fn(&mut headwater_node_server::Settings) = match routing {
+            Routing::Forward => |config| config.client.routing = Routing::Forward,
             _ => |_| {},
         };
         cluster.start_three_with(5, configure).await?;

@@ -16,8 +16,9 @@ fn forwarding_works_with_unreachable_advertised_addresses() {
     scenario(async |cluster| {
         // The advertised addresses are unreachable.
         start_with(cluster, 3, |config| {
-            config.routing = Routing::Forward;
-            config.advertise = Some(format!("http://unreachable-{}.invalid:4437", config.node.0));
+            config.client.routing = Routing::Forward;
+            config.client.advertise =
+                Some(format!("http://unreachable-{}.invalid:4437", config.node.node_id));
         })
         .await?;
         let client = cluster.client();

@@ -174,7 +174,7 @@ fn slow_placements_are_not_replayed() {
     scenario(async |cluster| {
         let node = 1;
         keep_normal_cache(cluster, node);
-        start_with(cluster, 3, |config| config.snapshot_every = 1_000_000).await?;
+        start_with(cluster, 3, |config| config.cluster.snapshot_every = 1_000_000).await?;
         // A placement that waits for compilation would count as slow.
         let policy = cluster.api(node).cluster().await?["policy"].clone();
         routed_by(cluster, policy["digest"].as_str().context("no digest")?).await?;
@@ -194,7 +194,7 @@ fn a_replaced_policy_is_not_replayed() {
     scenario(async |cluster| {
         let node = 1;
         keep_normal_cache(cluster, node);
-        start_with(cluster, 3, |config| config.snapshot_every = 1_000_000).await?;
+        start_with(cluster, 3, |config| config.cluster.snapshot_every = 1_000_000).await?;
         activate(cluster, "rendezvous", prebuilt("rendezvous")?.to_vec()).await?;
         placed_stream(cluster, 2, "/placed").await?;
         ensure!(cluster.api(node).metric("headwater_raft_snapshots_for_policies_total").await? == 0.0);

@@ -166,7 +166,7 @@ fn a_new_rejection_names_the_streams_without_a_recent_request() {
 #[test]
 fn a_dropped_route_changes_nothing_if_the_nodes_forward_anyway() {
     scenario(async |cluster| {
-        start_with(cluster, 2, |config| config.routing = Routing::Forward).await?;
+        start_with(cluster, 2, |config| config.client.routing = Routing::Forward).await?;
         deploy_rules(cluster, "[[route]]\naction = 'forward'", "", 0, &[]).await?;
         let other = 3 - placed_stream(cluster, 1, "/a").await?;
         cluster.client().get(url(other, "/a")).send().await?.expect(200)?;

@@ -76,8 +76,8 @@ fn zero_huge_and_invalid_weights_are_handled() {
 fn a_released_stream_is_placed_again() {
     scenario(async |cluster| {
         start_with(cluster, 3, |config| {
-            config.slots = u32::from(config.node.0 != 1);
-            config.idle_close = Duration::from_secs(1);
+            config.node.slots = u32::from(config.node.node_id != 1);
+            config.storage.idle_close = Duration::from_secs(1);
         })
         .await?;
         // Waits until the stream is released after `opens` opens, and returns its last owner.

@@ -13,8 +13,8 @@ const ENTRY: u64 = 2;
 /// Starts nodes with 1, 1 and 4 slots, and returns streams that were written once and are released.
 async fn released_streams(cluster: &mut Cluster, count: usize) -> Vec<String> {
     cluster.configure(|config| {
-        config.slots = if config.node.0 == 3 { 4 } else { 1 };
-        config.idle_close = Duration::from_secs(5);
+        config.node.slots = if config.node.node_id == 3 { 4 } else { 1 };
+        config.storage.idle_close = Duration::from_secs(5);
     });
     cluster.start_with_defaults().await;
     let streams = Vec::from_iter((0..count).map(|number| format!("/s/{number}")));

@@ -254,7 +254,7 @@ fn a_request_that_is_forwarded_instead_of_redirected_says_so() {
     for (routing, plain) in [(Routing::Redirect, "redirect"), (Routing::Forward, "forward")] {
         run(async move {
             let mut cluster = Cluster::new(188);
-            cluster.configure(move |config| config.routing = routing);
+            cluster.configure(move |config| config.client.routing = routing);
             cluster.bootstrap(2).await;
             let other = 3 - place(&cluster, "/a").await;
 

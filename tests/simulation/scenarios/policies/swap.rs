@@ -234,7 +234,7 @@ fn restarted_and_new_nodes_place_identically() {
         // Node 2 takes snapshots only for replaced policies, so it replays every decision of the active one.
         keep_normal_cache(cluster, 2);
         start_with(cluster, 3, |config| {
-            config.snapshot_every = if config.node.0 == 2 { 1_000_000 } else { 100 }
+            config.cluster.snapshot_every = if config.node.node_id == 2 { 1_000_000 } else { 100 }
         })
         .await?;
         let names = ["least-loaded", "tenant-shuffle", "rendezvous"];

@@ -160,7 +160,7 @@ fn headers_disable_proxy_buffering() {
 #[test]
 fn a_reader_that_reconnects_gets_the_same_text() {
     scenario(async |cluster| {
-        start_with(cluster, 3, |config| config.routing = Routing::Forward).await?;
+        start_with(cluster, 3, |config| config.client.routing = Routing::Forward).await?;
         let client = cluster.client();
         create(cluster, "/text", "text/plain").await?;
         // The second append of each pair completes a line break or a character.

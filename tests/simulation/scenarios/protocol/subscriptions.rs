@@ -121,7 +121,7 @@ async fn append(cluster: &Cluster, through: u64, path: &str, text: &str) -> Resu
 #[test]
 fn a_lost_wake_is_replaced() {
     scenario(async |cluster| {
-        start_with(cluster, 3, |config| config.allow_loopback_webhooks = true).await?;
+        start_with(cluster, 3, |config| config.client.allow_loopback_webhooks = true).await?;
         let calls = cluster.receive_webhooks().await;
         let spec = json!({ "type": "webhook", "pattern": "died/*", "webhook": { "url": webhook_url() } });
         let subscription = Subscription::create(cluster, "dies", spec).await?;
@@ -289,7 +289,7 @@ async fn redirect_webhooks(cluster: &Cluster) -> Result<(Calls, Calls)> {
 #[test]
 fn a_recovered_receiver_catches_up() {
     scenario(async |cluster| {
-        start_with(cluster, 3, |config| config.allow_loopback_webhooks = true).await?;
+        start_with(cluster, 3, |config| config.client.allow_loopback_webhooks = true).await?;
         let (redirected, followed) = redirect_webhooks(cluster).await?;
         let spec = json!({ "type": "webhook", "streams": ["down"], "webhook": { "url": webhook_url() } });
         let subscription = Subscription::create(cluster, "down", spec.clone()).await?;
@@ -331,7 +331,7 @@ fn tokens_are_validated_despite_clock_skew() {
         let node = 1;
         let ahead = 2;
         cluster.world.set_offsets(&machine(ahead), Offsets { wall_ms: 2 * 86_400_000, ..Offsets::default() });
-        start_with(cluster, 2, |config| config.slots = u32::from(config.node.0 == 1)).await?;
+        start_with(cluster, 2, |config| config.node.slots = u32::from(config.node.node_id == 1)).await?;
         let spec = |lease: u64| json!({ "type": "pull-wake", "streams": ["tokens"], "wake_stream": "wake", "lease_ttl_ms": lease });
         let one = Subscription::create(cluster, "one", spec(600_000)).await?;
         let two = Subscription::create(cluster, "two", spec(5_000)).await?;

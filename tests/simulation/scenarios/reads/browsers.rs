@@ -8,7 +8,7 @@ use headwater_node_server::config::Routing;
 #[test]
 fn data_that_could_run_a_script_is_sandboxed() {
     scenario(async |cluster| {
-        cluster.start_three_with(5, |config| config.routing = Routing::Forward).await?;
+        cluster.start_three_with(5, |config| config.client.routing = Routing::Forward).await?;
         let client = cluster.client();
         for (number, (kind, expected)) in (1..).zip([
             ("text/html", Some("sandbox")),
@@ -55,7 +55,7 @@ fn data_that_could_run_a_script_is_sandboxed() {
 fn vary_is_one_line() {
     scenario(async |cluster| {
         cluster.flags = vec!["--cors-origin", "https://app.example"];
-        cluster.start_three_with(5, |config| config.routing = Routing::Forward).await?;
+        cluster.start_three_with(5, |config| config.client.routing = Routing::Forward).await?;
         let client = cluster.client();
         client.put(url(1, "/a")).content_type("text/plain").body("text ".repeat(1000)).create().await?;
 

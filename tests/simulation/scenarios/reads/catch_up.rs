@@ -12,7 +12,7 @@ const MIB: usize = 1 << 20;
 fn stalled_forwarded_catch_up_buffers_little_and_survives_a_transfer() {
     scenario(async |cluster| {
         cluster.flags = vec!["--memory-limit", "128MiB"];
-        cluster.start_three_with(5, |config| config.routing = Routing::Forward).await?;
+        cluster.start_three_with(5, |config| config.client.routing = Routing::Forward).await?;
         cluster.open_stream_on(1, "/a").await?;
         let mut expected = b"first,".to_vec();
         for byte in 0..16 {
@@ -24,7 +24,7 @@ fn stalled_forwarded_catch_up_buffers_little_and_survives_a_transfer() {
         cluster.append_with_retry(2, "/a", "last").await?;
         expected.extend(b"last");
 
-        let fetched = || cluster.parts(2).store.counters().snapshot().get_bytes;
+        let fetched = || cluster.parts(2).stores.main.counters().snapshot().get_bytes;
         let before = fetched();
         let mut socket = cluster.socket(3, CLIENT_PORT).await?;
         socket.send(request("GET", "/a?offset=-1", &[], b"")).await?;

@@ -8,7 +8,7 @@ use headwater_node_server::config::Routing;
 #[test]
 fn each_coding_is_a_separate_variant() {
     scenario(async |cluster| {
-        cluster.start_three_with(5, |config| config.routing = Routing::Forward).await?;
+        cluster.start_three_with(5, |config| config.client.routing = Routing::Forward).await?;
         let (client, json) = (cluster.client(), format!("[\"{}\"]", "text ".repeat(1000)));
         let create = client.put(url(1, "/a")).header("content-type", "application/json");
         create.body(json.clone()).send().await?.expect(201)?;

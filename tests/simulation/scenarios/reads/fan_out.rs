@@ -30,7 +30,7 @@ pub async fn expect_text(reader: &mut Reader, expected: &str) -> Result<()> {
 #[test]
 fn readers_share_reads_and_a_stalled_reader_misses_nothing() {
     scenario(async |cluster| {
-        cluster.start_three_with(5, |config| config.sse_life = Duration::from_secs(600)).await?;
+        cluster.start_three_with(5, |config| config.client.sse_life = Duration::from_secs(600)).await?;
         open_text_stream(cluster).await?;
         let mut readers = Vec::new();
         for _ in 0..=READERS {

@@ -57,8 +57,9 @@ fn pages_are_the_same_through_any_node_and_without_an_owner() {
     scenario(async |cluster| {
         cluster
             .start_three_with(5, |config| {
-                config.idle_close = Duration::from_secs(20);
-                config.routing = if config.node.0 == 3 { Routing::Forward } else { Routing::Redirect };
+                config.storage.idle_close = Duration::from_secs(20);
+                config.client.routing =
+                    if config.node.node_id == 3 { Routing::Forward } else { Routing::Redirect };
             })
             .await?;
         create(cluster, "/a", JSON, r#"[1, "2,", [3, 3]]"#).await?;
@@ -153,7 +154,7 @@ fn an_offset_overrides_tail_and_since_but_not_before() {
 #[test]
 fn live_reads_begin_with_the_history_and_resume_without_it() {
     scenario(async |cluster| {
-        cluster.start_three_with(5, |config| config.routing = Routing::Forward).await?;
+        cluster.start_three_with(5, |config| config.client.routing = Routing::Forward).await?;
         for node in [1, 2] {
             let stream = &format!("/{node}");
             create(cluster, stream, JSON, "[1, 2]").await?;
@@ -208,7 +209,7 @@ fn the_cost_of_a_cold_read_follows_the_result() {
         for query in ["tail=50".to_owned(), format!("since={since}"), format!("tail=50&before={}", ends[0])] {
             owner = next(owner);
             cluster.move_stream("/a", owner).await?;
-            let fetched = || cluster.parts(owner).store.counters().snapshot().get_bytes;
+            let fetched = || cluster.parts(owner).stores.main.counters().snapshot().get_bytes;
             let before = fetched();
             ensure!(get(cluster, owner, &format!("/a?{query}")).await?.body == lines[..50 << 10], "{query}");
             ensure!(fetched() - before < 1 << 20, "{query} fetched {} bytes", fetched() - before);

@@ -20,8 +20,8 @@ const SSE: &str = "/a?offset=now&live=sse";
 async fn start(cluster: &mut Cluster) -> Result<()> {
     cluster
         .start_three_with(2, |config| {
-            config.routing = Routing::Forward;
-            config.sse_life = Duration::from_secs(600);
+            config.client.routing = Routing::Forward;
+            config.client.sse_life = Duration::from_secs(600);
         })
         .await?;
     open_text_stream(cluster).await
@@ -391,7 +391,7 @@ fn a_node_without_authentication_cannot_relay_from_one_with_it() {
         cluster.world.env(&machine(1)).disk.write_atomic("/data/admin".as_ref(), &[b'a'; 32])?;
         cluster.flags = vec!["--auth", "required"];
         let mut config = cluster.config(1);
-        config.admin_token_file = Some("/data/admin".into());
+        config.admin.admin_token_file = Some("/data/admin".into());
         cluster.try_start(config).await?;
         cluster.wait_until_serving(1).await;
         for reader in &mut readers {

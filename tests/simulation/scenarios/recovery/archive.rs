@@ -171,7 +171,7 @@ fn trims_labels_and_subscriptions_are_not_observable_before_they_are_archived() 
 #[test]
 fn a_webhook_waits_until_its_wake_is_archived() {
     scenario(async |cluster| {
-        cluster.start_three_with(5, |config| config.allow_loopback_webhooks = true).await?;
+        cluster.start_three_with(5, |config| config.client.allow_loopback_webhooks = true).await?;
         let calls = cluster.receive_webhooks().await;
         cluster.open_stream("/jobs/1").await?;
         cluster.subscribe_worker().await?;
@@ -229,7 +229,7 @@ fn open_streams_need_neither_the_archive_nor_a_quorum() {
     scenario(async |cluster| {
         // On an object WAL, the default interval alone would exceed the latency limit below.
         cluster.flags = vec!["--wal-interval=0s"];
-        cluster.start_three_with(5, |config| config.sse_life = Duration::from_secs(600)).await?;
+        cluster.start_three_with(5, |config| config.client.sse_life = Duration::from_secs(600)).await?;
         cluster.open_stream_on(1, "/a").await?;
         let (client, mut expected) = (cluster.client(), "first,".to_owned());
         let mut events = cluster.tail_events(1, "/a?offset=-1&live=sse").await?;

@@ -140,7 +140,7 @@ fn labels_and_the_active_policy_return() {
 #[test]
 fn a_subscription_returns_with_its_cursor_generation_and_keys() {
     scenario(async |cluster| {
-        cluster.start_three_with(2, |config| config.allow_loopback_webhooks = true).await?;
+        cluster.start_three_with(2, |config| config.client.allow_loopback_webhooks = true).await?;
         let (client, calls) = (cluster.client(), cluster.receive_webhooks().await);
         let get = async |path| retry(client.get(url(1, path))).await?.expect(200)?.json();
         cluster.subscribe_worker().await?;

@@ -41,7 +41,7 @@ async fn expect_refused(request: Request<'_>, condition: &str) -> Result<()> {
 fn no_change_is_made_against_a_false_condition() {
     for is_released in [false, true] {
         scenario(async |cluster| {
-            cluster.start_three_with(5, |config| config.idle_close = Duration::from_secs(2)).await?;
+            cluster.start_three_with(5, |config| config.storage.idle_close = Duration::from_secs(2)).await?;
             let client = cluster.client();
             let (_, of_deleted) = write(cluster, "/s").await?;
             client.delete(url(1, "/s")).follow().await?.expect(204)?;
@@ -66,7 +66,7 @@ fn no_change_is_made_against_a_false_condition() {
 fn every_change_is_made_on_a_true_condition() {
     for is_released in [false, true] {
         scenario(async |cluster| {
-            cluster.start_three_with(5, |config| config.idle_close = Duration::from_secs(2)).await?;
+            cluster.start_three_with(5, |config| config.storage.idle_close = Duration::from_secs(2)).await?;
             let client = cluster.client();
             let mut cases = Vec::new();
             for node in NODES {

@@ -18,8 +18,8 @@ const THIRD: u64 = 3;
 async fn start(cluster: &mut Cluster, evict_after: u64) -> Result<()> {
     cluster
         .start_three_with(evict_after, |config| {
-            config.routing = Routing::Forward;
-            config.slots = u32::from(config.node.0 != ENTRY);
+            config.client.routing = Routing::Forward;
+            config.node.slots = u32::from(config.node.node_id != ENTRY);
         })
         .await?;
     cluster.open_stream_on(OWNER, "/s").await

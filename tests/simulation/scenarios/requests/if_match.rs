@@ -15,8 +15,8 @@ const CLOSE: (&str, &str) = ("stream-closed", "true");
 async fn start(cluster: &mut Cluster) -> Result<()> {
     cluster
         .start_three_with(30, |config| {
-            config.routing = Routing::Forward;
-            config.slots = u32::from(config.node.0 != ENTRY);
+            config.client.routing = Routing::Forward;
+            config.node.slots = u32::from(config.node.node_id != ENTRY);
         })
         .await?;
     cluster.open_stream_on(OWNER, "/s").await

@@ -61,7 +61,7 @@ impl Clients {
 #[test]
 fn requests_complete_when_their_stream_is_deleted_or_expires() {
     scenario(async |cluster| {
-        cluster.start_three_with(5, |config| config.long_poll = Duration::from_secs(1)).await?;
+        cluster.start_three_with(5, |config| config.client.long_poll = Duration::from_secs(1)).await?;
         // Slow enough that every client has a request in flight during the delete.
         cluster.set_peer_latency(15);
         for node in NODES {
@@ -120,8 +120,8 @@ fn requests_complete_when_their_stream_moves_or_loses_its_store() {
     scenario_on(Wal::Objects, async |cluster| {
         cluster
             .start_three_with(3, |config| {
-                config.idle_close = Duration::from_millis(IDLE_MS);
-                config.long_poll = Duration::from_secs(1);
+                config.storage.idle_close = Duration::from_millis(IDLE_MS);
+                config.client.long_poll = Duration::from_secs(1);
             })
             .await?;
         cluster.set_peer_latency(10);
@@ -154,8 +154,8 @@ fn requests_complete_when_their_stream_moves_or_loses_its_store() {
 
         let owner = cluster.agreed_owner(stream).await?;
         let mut config = cluster.config(owner);
-        config.join = vec![format!("n{}:{PEER_PORT}", next(owner))];
-        config.advertise = None;
+        config.cluster.join = vec![format!("n{}:{PEER_PORT}", next(owner))];
+        config.client.advertise = None;
         cluster.try_start_on("replacement", config).await?;
         cluster.wait_until_serving(owner).await;
         ensure!(cluster.wait_for_displaced().await? == Exit::Replaced, "the first process was not replaced");

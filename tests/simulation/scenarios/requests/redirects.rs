@@ -70,7 +70,7 @@ fn location_preserves_path_and_query() {
 #[test]
 fn nothing_is_redirected_when_nodes_forward() {
     scenario(async |cluster| {
-        start_with(cluster, 3, |config| config.routing = Routing::Forward).await?;
+        start_with(cluster, 3, |config| config.client.routing = Routing::Forward).await?;
         let stream = "/forwarded";
         let client = cluster.client();
         client.put(url(1, stream)).content_type("application/octet-stream").send().await?.expect(201)?;

@@ -5,8 +5,7 @@ use crate::harness::{Cluster, Response, run, sleep_ms, until};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
-use headwater_node_server::Node;
-use headwater_node_server::config::{Routing, ServeConfig};
+use headwater_node_server::config::Routing;
 use headwater_store::testing::{Fault, Gate, Op};
 use http::{Method, Request, StatusCode};
 use http_body_util::StreamBody;
@@ -128,7 +127,7 @@ fn starting_node_asks_clients_to_retry() {
         let env = cluster.world.env("n1");
         let store = cluster.store(&env);
         hang_the_store(&cluster);
-        let starting = tokio::spawn(Node::start(cluster.config(1), env, Some(store)));
+        let starting = tokio::spawn(headwater_node_server::start(cluster.config(1), env, Some(store.into())));
         let started_at = Instant::now();
         let response: Response = loop {
             // The listener is not bound at first.
@@ -327,7 +326,8 @@ fn forwarded_live_reads_end_cleanly_on_shutdown() {
         cluster.start(1).await;
         cluster.create(1, "/a").await;
         cluster.append(1, "/a", "text").await;
-        let config = ServeConfig { routing: Routing::Forward, ..cluster.config(2) };
+        let mut config = cluster.config(2);
+        config.client.routing = Routing::Forward;
         cluster.try_start(config).await.unwrap();
         cluster.wait_until_serving(2).await;
         let events = tokio::spawn(live(connect(&cluster, 2).await, "sse"));
@@ -355,7 +355,8 @@ fn stopping_node_completes_forwarded_requests() {
         cluster.start(1).await;
         cluster.create(1, "/a").await;
         cluster.append(1, "/a", "x").await;
-        let config = ServeConfig { routing: Routing::Forward, ..cluster.config(2) };
+        let mut config = cluster.config(2);
+        config.client.routing = Routing::Forward;
         cluster.try_start(config).await.unwrap();
         cluster.wait_until_serving(2).await;
         let mut append = connect(&cluster, 2).await;

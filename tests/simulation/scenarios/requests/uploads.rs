@@ -16,7 +16,7 @@ const MIB: usize = 1 << 20;
 
 /// Nodes 1 and 2 accept bodies of about 5 MiB, and node 3 of 32 MiB.
 async fn start(cluster: &mut Cluster) -> Result<()> {
-    cluster.configure(|config| config.routing = Routing::Forward);
+    cluster.configure(|config| config.client.routing = Routing::Forward);
     cluster.flags = vec!["--memory-limit", "128MiB"];
     cluster.start(1).await;
     cluster.start(2).await;

@@ -269,7 +269,7 @@ fn a_wrong_setting_fences_nothing() {
         cluster.wal_store = Some("s3://missing");
         expect_refusal(cluster, "--wal-store").await?;
         cluster.wal_store = None;
-        cluster.configure(|config| config.peer.set_port(ADMIN_PORT));
+        cluster.configure(|config| config.cluster.peer.set_port(ADMIN_PORT));
         expect_refusal(cluster, "peer listener").await?;
         cluster.append(1, "/a", "2").await;
         ensure!(first.stop().await? == Exit::Done);

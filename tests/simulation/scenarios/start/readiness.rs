@@ -35,7 +35,7 @@ fn a_rolling_restart_with_empty_directories_keeps_the_quorum() {
 #[test]
 fn a_learner_is_ready_even_if_it_expects_more_voters() {
     scenario(async |cluster| {
-        cluster.configure(|config| config.voters = if config.node.0 == 1 { 1 } else { 3 });
+        cluster.configure(|config| config.cluster.voters = if config.node.node_id == 1 { 1 } else { 3 });
         cluster.bootstrap(2).await;
         cluster.wait_until_ready(2).await;
         ensure!(cluster.parts(1).metadata.status().voters.len() == 1);

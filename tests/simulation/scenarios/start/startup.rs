@@ -3,8 +3,7 @@
 use crate::harness::{Cluster, run, until};
 use headwater_env::sim::Offsets;
 use headwater_metadata::{Needs, NodeId};
-use headwater_node_api::Exit;
-use headwater_node_api::Phase;
+use headwater_node_api::{Exit, Phase};
 use headwater_node_server::{BootstrapError, NodeError, SessionError};
 use headwater_raft::DirError;
 use headwater_store::testing::{Fault, Op};
@@ -36,11 +35,11 @@ fn directory_of_another_node_is_refused() {
         cluster.start(1).await;
         cluster.kill(1);
         let mut config = cluster.config(1);
-        config.node = NodeId(7);
+        config.node.node_id = 7;
         // On the machine of node 1, where its directory is.
         let env = cluster.world.env("n1");
         let store = cluster.store(&env);
-        let Err(why) = headwater_node_server::Node::start(config, env, Some(store)).await else {
+        let Err(why) = headwater_node_server::start(config, env, Some(store.into())).await else {
             panic!("the node started");
         };
         assert!(why.to_string().contains("belongs to node 1, this is node 7"), "{why}");
@@ -118,7 +117,7 @@ fn second_bootstrapper_joins_the_first() {
         drop(dir);
         for node in [1, 2] {
             let mut config = cluster.config(node);
-            config.join.clear();
+            config.cluster.join.clear();
             cluster.try_start(config).await.unwrap();
             cluster.wait_until_serving(node).await;
         }
@@ -135,7 +134,7 @@ fn empty_directory_finds_peers_in_the_store() {
         cluster.kill(2);
         cluster.world.disk("n2").wipe();
         let mut config = cluster.config(2);
-        config.join.clear();
+        config.cluster.join.clear();
         cluster.try_start(config).await.unwrap();
         cluster.wait_until_serving(2).await;
         let me = cluster.parts(2).metadata.me();
@@ -267,7 +266,7 @@ fn second_process_with_the_same_id_takes_over() {
         let first = cluster.parts(2).clone();
         // Another machine, another directory, the same id.
         let mut config = cluster.config(2);
-        config.join = vec!["n1:4637".to_owned()];
+        config.cluster.join = vec!["n1:4637".to_owned()];
         cluster.try_start_on("elsewhere", config).await.unwrap();
         assert!(matches!(cluster.wait_for_displaced().await, Ok(Exit::Replaced)));
         until(|| matches!(*first.phase.borrow(), Phase::Ended(Exit::Replaced))).await;
@@ -283,7 +282,7 @@ fn evicted_node_with_no_rejoin_exits_fenced() {
         let mut cluster = Cluster::three(21).await;
         cluster.kill(2);
         let mut config = cluster.config(2);
-        config.no_rejoin = true;
+        config.cluster.no_rejoin = true;
         cluster.try_start(config).await.unwrap();
         cluster.wait_until_serving(2).await;
         let evicted = cluster.admin(1, http::Method::DELETE, "/admin/nodes/2", "").await;
@@ -408,7 +407,7 @@ fn new_address_is_published_once_the_store_has_room() {
         cluster.world.kill("n1");
         cluster.faults.one_in(1, Op::Put, "", Fault::Full);
         let mut config = cluster.config(1);
-        config.peer.set_port(5_001);
+        config.cluster.peer.set_port(5_001);
         cluster.try_start(config).await.unwrap();
         cluster.wait_until_serving(1).await;
         let published = async |port: &str| {
@@ -443,8 +442,8 @@ fn moved_nodes_reconnect_through_the_store() {
         }
         for node in [2, 3] {
             let mut config = cluster.config(node);
-            config.peer.set_port(5_000 + u16::try_from(node).unwrap());
-            config.join.clear();
+            config.cluster.peer.set_port(5_000 + u16::try_from(node).unwrap());
+            config.cluster.join.clear();
             cluster.try_start(config).await.unwrap();
             // The next node reads the addresses just before this one is published.
             cluster.objects.delete(&layout::peer(NodeId(node))).await.unwrap();

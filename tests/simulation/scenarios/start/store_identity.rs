@@ -64,7 +64,9 @@ fn a_copy_is_refused_at_cluster_version_14() {
 fn a_second_process_on_a_copy_does_not_displace_the_first() {
     scenario(async |cluster| {
         cluster
-            .start_three_with(2, |config| config.routing = headwater_node_server::config::Routing::Forward)
+            .start_three_with(2, |config| {
+                config.client.routing = headwater_node_server::config::Routing::Forward
+            })
             .await?;
         cluster.open_stream_on(3, "/a").await?;
         let copy = cluster.copy_store();

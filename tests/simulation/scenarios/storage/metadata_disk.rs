@@ -123,7 +123,7 @@ fn a_single_node_with_read_errors_stops_and_repairs_itself_from_the_archive() {
 #[test]
 fn a_single_node_repairs_itself_although_its_snapshot_is_ahead_of_the_archive() {
     scenario_on(Wal::Files, async |cluster| {
-        cluster.configure(|config| config.snapshot_every = 5);
+        cluster.configure(|config| config.cluster.snapshot_every = 5);
         cluster.start(1).await;
         sleep_ms(2_000).await;
         cluster.faults.one_in(1, Op::Put, "meta/", Fault::Unavailable);

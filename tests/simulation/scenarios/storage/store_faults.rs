@@ -566,7 +566,8 @@ fn denied_writes_are_retryable_and_recover() {
             (1..=3).map(|node| cluster.parts(1).metadata.view().session_of(NodeId(node))).collect();
         cluster.faults.one_in(1, Op::Put, "", Fault::Denied);
         assert!(write(&cluster, &mut writers, seconds(30)).await > 0);
-        let denied = (1..=3).map(|node| cluster.parts(node).store.counters().snapshot().denied).sum::<u64>();
+        let denied =
+            (1..=3).map(|node| cluster.parts(node).stores.main.counters().snapshot().denied).sum::<u64>();
         assert!(denied > 0, "no denial was counted");
         cluster.faults.clear();
         tokio::time::sleep(Duration::from_secs(5)).await;

@@ -34,9 +34,9 @@ fn move_to(target: &str) -> Value {
 /// Starts the nodes and the worker, and subscribes `target` through node 1.
 async fn start(cluster: &mut Cluster, nodes: u64, target: &str) -> Result<Calls> {
     start_with(cluster, nodes, |config| {
-        config.allow_loopback_webhooks = true;
-        config.evict_after = Duration::from_secs(2);
-        config.snapshot_every = 20;
+        config.client.allow_loopback_webhooks = true;
+        config.cluster.evict_after = Duration::from_secs(2);
+        config.cluster.snapshot_every = 20;
     })
     .await?;
     send(cluster, 1, "PUT", &spec(target)).await?.expect(201)?;
@@ -313,7 +313,7 @@ fn a_change_is_checked_like_a_create_and_applies_whole_or_not_at_all() {
 #[test]
 fn a_pull_worker_keeps_its_claim_and_gets_the_new_lease_with_the_next() {
     scenario(async |cluster| {
-        cluster.configure(|config| config.allow_loopback_webhooks = true);
+        cluster.configure(|config| config.client.allow_loopback_webhooks = true);
         cluster.bootstrap(1).await;
         cluster.create(1, "/wake").await;
         let create = json!({ "type": "pull-wake", "pattern": "jobs/*", "wake_stream": "wake" });

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 async fn start(cluster: &mut Cluster) {
-    cluster.configure(|config| config.allow_loopback_webhooks = true);
+    cluster.configure(|config| config.client.allow_loopback_webhooks = true);
     cluster.bootstrap(1).await;
 }
 

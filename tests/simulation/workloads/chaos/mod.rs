@@ -13,7 +13,7 @@ use headwater_harness::load::{Load, Shape};
 use headwater_harness::tenant::Tenant;
 use headwater_harness::{Admin, Client};
 use headwater_metadata::NodeId;
-use headwater_node_server::config::ServeConfig;
+use headwater_node_server::Settings;
 use headwater_store::testing::{Fault as StoreFault, Gate, Op};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -72,9 +72,9 @@ fn has_default_failover(seed: u64) -> bool {
 }
 
 /// Sets `--evict-after`, unless the seed keeps the default.
-pub fn set_evict_after(seed: u64, config: &mut ServeConfig, seconds: u64) {
+pub fn set_evict_after(seed: u64, config: &mut Settings, seconds: u64) {
     if !has_default_failover(seed) {
-        config.evict_after = Duration::from_secs(seconds);
+        config.cluster.evict_after = Duration::from_secs(seconds);
     }
 }
 
@@ -120,7 +120,7 @@ impl Simulation {
         // With `--evict-after`, one node mostly has a longer timeout than the others.
         let slow_to_evict = NodeId(random.below(4));
         cluster.configure(move |config| {
-            let seconds = if config.node == slow_to_evict { 4 } else { 1 };
+            let seconds = if config.node_id() == slow_to_evict { 4 } else { 1 };
             set_evict_after(seed, config, seconds);
         });
         // Without latency, no fault would ever hit an operation in flight.

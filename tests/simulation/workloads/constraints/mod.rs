@@ -46,8 +46,8 @@ impl Simulation {
         let idle_close = Duration::from_secs(if random.below(2) == 0 { 1 } else { 600 });
         cluster.configure(move |config| {
             set_evict_after(seed, config, 1);
-            config.idle_close = idle_close;
-            config.labels = kind(KINDS[usize::from(config.node.0 > 1)]);
+            config.storage.idle_close = idle_close;
+            config.node.label = vec![Vec::from_iter(kind(KINDS[usize::from(config.node.node_id > 1)]))];
         });
         cluster.max_store_latency_ms = random.below(30);
         for (from, to) in NODES.into_iter().flat_map(|from| NODES.map(|to| (from, to))) {

@@ -101,10 +101,10 @@ pub fn simulate(seed: u64, options: Options) -> Report {
 async fn start(seed: u64, cluster: &mut Cluster, random: &mut Random) {
     let is_released_early = random.below(2) == 0;
     cluster.configure(move |config| {
-        config.routing = Routing::Forward;
+        config.client.routing = Routing::Forward;
         set_evict_after(seed, config, 2);
         if is_released_early {
-            config.idle_close = Duration::from_secs(1);
+            config.storage.idle_close = Duration::from_secs(1);
         }
     });
     cluster.flags = vec!["--allow-listing"];
