@@ -218,6 +218,7 @@ class LargeHistories(Load):
     readers = 500
     messages = 3
     size = 1_500_000
+    patience_seconds = 60
 
     async def prepare(self, nodes: Nodes) -> None:
         producer = await asyncio.to_thread(Producer, nodes.caller(), "/history", JSON)
@@ -235,12 +236,22 @@ class LargeHistories(Load):
                 for client in range(self.readers):
                     behaviour = stalled if client % 2 else quick
                     tasks.start(run_client(pool, client, lambda _: request, behaviour, self.tally))
+                relayed = await self.wait_for_relays(nodes)
                 await hold()
 
-        relayed = await asyncio.to_thread(nodes.entry.metric, "headwater_http_sse_streams_total")
         self.notes.append(f"the forwarder relayed {relayed:.0f} reads")
-        if not relayed:
-            self.failures.append("no read was relayed")
+        if relayed < self.readers / 2:
+            self.failures.append("most reads were not relayed")
+
+    async def wait_for_relays(self, nodes: Nodes) -> float:
+        """The owner finds one start after another, and the memory grows only as it does."""
+        relayed = 0.0
+        for _ in range(self.patience_seconds):
+            await asyncio.sleep(1)
+            relayed = await asyncio.to_thread(nodes.entry.metric, "headwater_http_sse_streams_total")
+            if relayed >= self.readers:
+                break
+        return relayed
 
 
 class AbandonedBatches(Load):
