@@ -32,11 +32,6 @@ impl Program {
         Program::start(Path::new("node"), script, arguments)
     }
 
-    /// Starts a JavaScript program on the newest Node with long-term support, instead of the one on `PATH`.
-    pub fn node_lts(script: &str, arguments: &[&str]) -> Result<Program> {
-        Program::start(&headwater_harness::tools::node_lts()?, script, arguments)
-    }
-
     /// Starts a Python program, with the packages of `tests/requirements.txt`.
     pub fn python(script: &str, arguments: &[&str]) -> Result<Program> {
         Program::start(&headwater_harness::tools::python()?, script, arguments)

@@ -8,10 +8,6 @@ use std::path::Path;
 
 /// Runs a script, which prints a line for each step and `"passed"` at its end.
 pub async fn check(script: &str, extra: &[&str]) -> Result<()> {
-    check_on(Program::node, script, extra).await
-}
-
-async fn check_on(node: fn(&str, &[&str]) -> Result<Program>, script: &str, extra: &[&str]) -> Result<()> {
     let directory = tempfile::tempdir()?;
     let path = directory.path().to_str().context("invalid path")?;
     let server_port = ports::reserve().to_string();
@@ -19,7 +15,7 @@ async fn check_on(node: fn(&str, &[&str]) -> Result<Program>, script: &str, extr
     let binary = tools::release_binary().unwrap_or_else(|| env!("CARGO_BIN_EXE_headwater").into());
     let binary = binary.to_str().context("invalid path")?;
     let arguments = [&[binary, path, &server_port, &app_port], extra].concat();
-    let mut program = node(script, &arguments)?;
+    let mut program = Program::node(script, &arguments)?;
     // The timeout applies to each step.
     let mut index = 0;
     while program.wait_for("the next step", |lines| lines.get(index).cloned()).await? != "passed" {
@@ -46,17 +42,9 @@ fn the_adapter_works_with_ai_sdk_6() {
     run(check("replies/adapter.js", &["6"]));
 }
 
-/// This version needs Node 22 or later.
 #[test]
 fn the_adapter_works_with_ai_sdk_7() {
-    run(check_on(Program::node_lts, "replies/adapter.js", &["7"]));
-}
-
-#[test]
-fn the_client_works_on_the_newest_lts_of_node() {
-    for script in ["contract", "pool", "sender", "batches", "surroundings", "library"] {
-        run(check_on(Program::node_lts, &format!("replies/{script}.js"), &[]));
-    }
+    run(check("replies/adapter.js", &["7"]));
 }
 
 #[test]

@@ -21,7 +21,6 @@ declare -A USES=(
     [postgresql]='Postgres::|"wal-postgres"'
     ["minio curl"]='Minio::|Store::S3|StoreProxy::'
     [helm]='tools::helm'
-    [node]='Program::node_lts'
     ["traefik python-packages node-packages"]='tools::traefik'
 )
 

@@ -10,7 +10,7 @@ declare -A TOOL_GROUPS=(
     [build]="cc clippy cargo-nextest"
     [tests]="wasm32-unknown-unknown clang wasm-ld chromium curl npm openssl systemd-analyze python3 python-packages
         node-packages client-packages chat-packages typescript-packages azurite nginx promtool postgresql minio helm
-        traefik node overload"
+        traefik overload"
     [linters]="python-linters bench-packages npm javascript-linters dashboard-packages client-packages chat-packages
         typescript-packages actionlint lychee"
     [network]="ip nft bench-packages"
@@ -45,11 +45,8 @@ declare -A NPM_PROJECTS=(
 # Programs that Debian lacks.
 declare -A CONDA_PACKAGES=(
     [minio]=minio-server=2025.01.20.14.49.07
-    [llvm-profdata]=llvm-tools=22.1.2
     [helm]=kubernetes-helm=4.2.0
     [traefik]=traefik=3.7.1
-    # The newest line with long-term support. Most tests use the `node` on PATH.
-    [node]=nodejs=26.10.0
     [actionlint]=actionlint=1.7.12
     [lychee]=lychee=0.23.0
     [etcd]=etcd=3.4.16
@@ -59,6 +56,11 @@ declare -A CONDA_PACKAGES=(
 
 has() {
     command -v "$1" >/dev/null
+}
+
+# Prints the path of rustup's build, which always matches rustc's LLVM.
+llvm_profdata() {
+    echo "$(dirname "$(rustc --print target-libdir)")/bin/llvm-profdata"
 }
 
 # Argument: the directory of a package.
@@ -87,6 +89,7 @@ is_installed() {
         azurite) cmp -s tests/tools/azurite/package-lock.json "$TOOLS/azurite/installed" ;;
         chromium) has "${HEADWATER_CHROMIUM:-chromium}" ;;
         clippy) clippy-driver --version &>/dev/null ;;
+        llvm-profdata) [[ -x $(llvm_profdata) ]] ;;
         electric) [[ -x $TOOLS/peer/bin/durable-streams-server ]] ;;
         ursula) [[ -x $TOOLS/ursula/bin/ursula ]] ;;
         postgresql) [[ -x $TOOLS/postgresql/bin/initdb && -x $TOOLS/postgresql/pgbouncer ]] ;;

@@ -8,11 +8,6 @@ pub fn python() -> Result<PathBuf> {
     installed("python/bin/python")
 }
 
-/// The newest Node with long-term support.
-pub fn node_lts() -> Result<PathBuf> {
-    installed("node/bin/node")
-}
-
 /// The MinIO server.
 pub fn minio() -> Result<PathBuf> {
     installed("minio/bin/minio")
