@@ -14,7 +14,7 @@ const { urls, killOwner } = await startCluster(3)
 async function startBackend() {
   const env = { PORT: appPort, MODEL: undefined, HEADWATER_TOKEN: undefined }
   // `npm start` would put other processes between this script and the backend.
-  const backend = start("node", ["--import", "tsx", "src/main.ts", ...urls], { cwd: EXAMPLE, env })
+  const backend = start("node", ["src/main.ts", ...urls], { cwd: EXAMPLE, env })
   assert.match(await firstLine(backend), /^The chat is at/)
   return backend
 }

@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const EXTENSIONS: [&str; 4] = ["js", "mjs", "ts", "mts"];
-const INSTALL_JCO: &str = "npm install --save-dev --save-exact @bytecodealliance/jco@1.42.0";
+const INSTALL_JCO: &str = "npm install --save-dev --save-exact @bytecodealliance/jco@1.43.0";
 const NEEDS_NODE: &str =
-    "building a JavaScript policy needs Node.js ^20.19 or >=22.12, with npm (https://nodejs.org)";
+    "building a JavaScript policy needs Node.js 26 or later, with npm (https://nodejs.org)";
 const HOST_REMEDY: &str = "A policy has no files, network or other host APIs. Remove the code or the dependency that needs \
                            them, or use a package that needs neither Node nor a browser";
 const SCRIPTS: [(&str, &str); 7] = [
@@ -157,7 +157,7 @@ fn check_needs_no_host(built: Result<Vec<u8>>, uses: &str) -> Result<Vec<u8>> {
     }
 }
 
-/// On other versions npm skips the bundler's native code, and jco then fails without naming the cause.
+/// On older versions npm can skip the bundler's native code, and jco then fails without naming the cause.
 fn check_node() -> Result<()> {
     let output = Command::new("node").arg("--version").output();
     let output = output.with_context(|| format!("cannot run `node`: {NEEDS_NODE}"))?;
@@ -171,8 +171,8 @@ fn check_node() -> Result<()> {
 }
 
 fn is_supported_node(version: &str) -> bool {
-    let mut numbers = version.trim_start_matches('v').split('.').map_while(|it| it.parse::<u32>().ok());
-    matches!(numbers.next().zip(numbers.next()), Some((20, 19..) | (22, 12..) | (23.., _)))
+    let major = version.trim_start_matches('v').split('.').next();
+    matches!(major.map(str::parse::<u32>), Some(Ok(26..)))
 }
 
 /// Finds the program of an npm package, in the directories that Node searches for imports.
@@ -216,10 +216,10 @@ fn run(command: &mut Command) -> Result<()> {
 
 #[test]
 fn recognizes_supported_node_versions() {
-    for version in ["v20.19.0\n", "v22.12.0", "v23.0.0", "v100.1.0-nightly"] {
+    for version in ["v26.0.0\n", "v27.1.0", "v100.1.0-nightly"] {
         assert!(is_supported_node(version), "{version}");
     }
-    for version in ["v18.20.8", "v20.18.3", "v21.7.3", "v22.11.0", "v22", ""] {
+    for version in ["v8.17.0", "v24.12.0", "v25.9.0", ""] {
         assert!(!is_supported_node(version), "{version}");
     }
 }

@@ -7,7 +7,10 @@ const options = { stdio: ["ignore", 2, 2] }
 
 if (!existsSync("node_modules/typescript") || !existsSync("node_modules/eventsource-parser")) {
   // The flags override those of the outer command, which npm passes on in the environment.
-  execSync("npm ci --prefix . --include=dev --no-global --no-dry-run --ignore-scripts --no-audit --no-fund", options)
+  execSync(
+    "npm ci --prefix . --include=dev --include=optional --no-global --no-dry-run --ignore-scripts --no-audit --no-fund",
+    options,
+  )
 }
 execSync("node node_modules/typescript/bin/tsc --build", options)
 // npm leaves symbolic links out of a package.

@@ -14,8 +14,9 @@ export function codeOf(page, text, url) {
 /** A module that traces `fetch` as clients.md says, and calls `onSpan`, which is code, with each span. */
 export function tracing(url, onSpan) {
   const recipe = codeOf("clients.md", "new UndiciInstrumentation", url)
-  return `import { NodeTracerProvider } from "${import.meta.resolve("@opentelemetry/sdk-trace-node")}"
+  return `import { trace } from "${import.meta.resolve("@opentelemetry/api")}"
+    import { TracerProvider } from "${import.meta.resolve("@opentelemetry/sdk-trace")}"
     import { UndiciInstrumentation } from "${import.meta.resolve("@opentelemetry/instrumentation-undici")}"
-    new NodeTracerProvider({ spanProcessors: [{ onStart() {}, onEnd: ${onSpan} }] }).register()
+    trace.setGlobalTracerProvider(new TracerProvider({ spanProcessors: [{ onStart() {}, onEnd: ${onSpan} }] }))
     ${recipe}`
 }

@@ -8,8 +8,8 @@ import { appPort, directory, firstLine, kill, start } from "./servers.js"
 
 const APP = `http://127.0.0.1:${appPort}/`
 const ALIASES = {
-  6: {},
-  7: { "@ai-sdk/react": inRepository("tests/node_modules/ai-react-7"), react: join(EXAMPLE, "node_modules/react") },
+  6: { "@ai-sdk/react": inRepository("tests/node_modules/ai-react-6"), react: join(EXAMPLE, "node_modules/react") },
+  7: {},
 }
 
 /** Repeats the question, and falls silent until it is aborted. */

@@ -30,6 +30,8 @@ const env = {
   HOME: root,
   TMPDIR: root,
   npm_config_registry: registryUrl,
+  pnpm_config_registry: registryUrl,
+  pnpm_config_update_notifier: "false",
   npm_config_audit: "false",
   npm_config_update_notifier: "false",
   YARN_REGISTRY: registryUrl,

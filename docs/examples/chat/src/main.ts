@@ -3,13 +3,13 @@
 
 import { serve } from "@hono/node-server"
 import { serveStatic } from "@hono/node-server/serve-static"
-import { convertToModelMessages, streamText, type UIMessage } from "ai"
+import { convertToModelMessages, streamText, toUIMessageStream, type UIMessage } from "ai"
 import { buildSync } from "esbuild"
 import { Headwater, HeadwaterError } from "headwater-client"
 import { createChatHandler } from "headwater-client/ai-sdk"
 import { Hono } from "hono"
-import { chatPrefix, loadChat, saveTurn } from "./history"
-import { model } from "./model"
+import { chatPrefix, loadChat, saveTurn } from "./history.ts"
+import { model } from "./model.ts"
 
 const DEV_NODES = ["http://127.0.0.1:4437", "http://127.0.0.1:4438", "http://127.0.0.1:4439"]
 const options = { url: process.argv.length > 2 ? process.argv.slice(2) : DEV_NODES, token: process.env.HEADWATER_TOKEN }
@@ -35,7 +35,7 @@ const chat = createChatHandler<UIMessage>({
   async reply({ chatId, messages, name, signal }) {
     await saveTurn(streams, chatId, { question: messages[messages.length - 1], reply: name })
     const result = streamText({ model, messages: await convertToModelMessages(messages), abortSignal: signal })
-    return result.toUIMessageStream()
+    return toUIMessageStream({ stream: result.stream })
   },
 })
 

@@ -5,7 +5,7 @@ import { generateId } from "ai"
 import { followChat, HeadwaterChatTransport } from "headwater-client/ai-sdk"
 import { useEffect, useState } from "react"
 import { createRoot } from "react-dom/client"
-import type { Chat } from "./history"
+import type { Chat } from "./history.ts"
 
 const NOTES = { completed: "", stopped: "Stopped.", failed: "Interrupted.", abandoned: "Interrupted." }
 

@@ -207,7 +207,7 @@ function liftContext({ cause, traffic, group, nodes }: Wit<Context>): Context {
       return { prefix, streams: Number(streams), home: maybe(home, Number), traffic: maybe(traffic, liftTraffic) }
     }),
     nodes: nodes.map(({ id, labels, groups, load }) => {
-      return { id: Number(id), labels: liftLabels(labels), groups: Number(groups), load: load ?? undefined }
+      return { id: Number(id), labels: liftLabels(labels), groups: Number(groups), load: maybe(load, (rates) => rates) }
     }),
   }
 }
