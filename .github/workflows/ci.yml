@@ -19,7 +19,7 @@ jobs:
     timeout-minutes: 120
     # .ci/run installs Debian packages, which needs root.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       # The overload cases create network namespaces, and change their settings.
       options: --init --privileged
     steps:
@@ -28,7 +28,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
@@ -45,7 +45,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       - run: tests/run install typescript-packages
       - run: >-
           tests/run long containers --docker-host unix:///var/run/docker.sock

@@ -37,7 +37,7 @@ await waiting
 await step("events", `${url}?offset=-1&live=sse`)
 await step("head", url, { method: "HEAD" })
 
-// Node 20 cannot send JSON twice either, if it is given as bytes.
+// The content type does not show whether a body can be sent twice.
 const messages = `${url}-json`
 const json = { "content-type": "application/json" }
 const post = (name, body, headers) =>

@@ -69,7 +69,7 @@ fn node_fetch_works_through_a_node_that_redirects() {
         let steps = Program::node("fetch.js", &[&url])?.result().await?;
         let status = |step: &str| steps[step]["status"].as_u64();
         ensure!(status("create") == Some(201), "{steps}");
-        // Node 20 cannot resend bytes, so every body is forwarded unless the client asks for a redirect.
+        // A stream cannot be resent, so every body is forwarded unless the client asks for a redirect.
         for step in
             ["text", "bytes", "stream", "json text", "json bytes", "json stream", "own agent", "follows"]
         {

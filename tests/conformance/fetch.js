@@ -1,9 +1,5 @@
-// Node 20's `fetch` fails on a redirect if the body is a byte array ("detached ArrayBuffer", in its bundled
-// undici 6). The undici of later Node versions resends the body.
-import { install } from "undici"
+// Wraps the `fetch` that the suite uses.
 import { appendFileSync } from "node:fs"
-
-install()
 
 // The suite has no option for credentials. Its subscription workers send tokens of their own.
 function withToken(options) {

@@ -18,8 +18,6 @@ const { findBinary } = require("./binary.cjs")
 const DEV = ["dev", "--nodes", "1", "--port", "0", "--temporary", "--exit-with-stdin", "--json"]
 const START_TIMEOUT_SECONDS = 60
 const MAX_LOG_LENGTH = 65_536
-/** @type {typeof Symbol.asyncDispose} Jest's sandbox lacks it on Node 20. Babel then uses the second symbol. */
-const DISPOSE = Symbol.asyncDispose ?? Symbol.for("Symbol.asyncDispose")
 
 /**
  * @param {import("./index.d.cts").PolicyOptions | undefined} policy
@@ -112,7 +110,7 @@ exports.startServer = async function startServer({ flags = [], policy } = {}) {
     const { url, admin_url: adminUrl } = await dev.ready()
     dev.setHandles("unref")
     const stop = () => dev.stop()
-    return { url, adminUrl, log: () => dev.log, stop, [DISPOSE]: stop }
+    return { url, adminUrl, log: () => dev.log, stop, [Symbol.asyncDispose]: stop }
   } catch (cause) {
     await started?.stop()
     const reason = cause instanceof Error ? cause.message : cause

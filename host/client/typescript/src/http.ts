@@ -18,7 +18,6 @@ export interface Call {
   path: string
   query?: Record<string, string | undefined>
   headers?: Record<string, string>
-  /** Text, because Node 20 cannot send bytes again after a redirect. */
   body?: string
   signal?: AbortSignal
   patience?: Patience
