@@ -120,7 +120,7 @@ fn a_busy_leader_grants_leases_but_none_past_eviction() {
         assert!(headwater_env::faults::set("raft.apply", "sleep:15"));
         let write = async |writer: u64| {
             tokio::time::sleep(Duration::from_millis(7 * writer)).await;
-            for number in 0.. {
+            for number in 0..u64::MAX {
                 leader.create_stream(&format!("/{writer}/{number}")).await;
             }
         };

@@ -113,7 +113,7 @@ pub async fn read(store: &Store, key: &Path, sink: Arc<dyn Sink>) -> Result<Stat
     let manifest = Manifest::decode(&first);
     let keys = manifest.as_ref().map(|manifest| manifest.keys(key)).unwrap_or_default();
     let rest = stream::iter(keys).map(|key| fetch(store, key)).buffered(2).boxed();
-    let mut parts = stream::iter(Some(first).filter(|_| manifest.is_none()).map(Ok)).chain(rest);
+    let mut parts = stream::iter(manifest.is_none().then_some(first).map(Ok)).chain(rest);
     while let Some(part) = parts.next().await {
         let part = part?;
         let pushed = store.env().blocking(move || loader.push(&part).map(|()| loader)).await;

@@ -12,7 +12,7 @@ const FORWARD: &str = "headwater-follow-redirects: 0\r\n";
 const CREDENTIALS: &str = "proxy-authorization: Basic dXNlcjpzZWNyZXQ=\r\n";
 
 fn proxies(except: &str) -> Proxies {
-    Proxies::new(Matcher::builder().all("http://user:secret@proxy").no(except).build())
+    Proxies::new(Matcher::builder().all("http://user:secret@proxy").no(except).build_lossy())
 }
 
 /// The method of each request, with a `+` if it asks for forwarding.

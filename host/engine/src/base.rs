@@ -2,7 +2,7 @@
 
 use crate::{Engine, Failure};
 use headwater_metadata::storage::{Base, Damage, Order, Row};
-use redb::ReadOnlyTable;
+use redb::{ReadOnlyTable, ReadableTable};
 use std::fmt;
 use std::ops::{Bound, RangeBounds};
 
@@ -35,7 +35,7 @@ impl Base for Snapshot {
     }
 
     fn scan(&self, range: (Bound<&[u8]>, Bound<&[u8]>), order: Order, visit: &mut dyn FnMut(Row) -> bool) {
-        let mut rows = self.read(|| Ok(self.table.range::<&[u8]>(range)?));
+        let mut rows = self.read(|| Ok(self.table.range(range)?));
         let mut next_row = || {
             let row = if order == Order::Ascending { rows.next() } else { rows.next_back() };
             Ok(row.transpose()?.map(|(key, value)| (key.value().to_vec(), value.value().to_vec())))

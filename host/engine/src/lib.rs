@@ -15,7 +15,7 @@ use headwater_env::{DiskFile, Env};
 use headwater_metadata::storage::{Base, Changes, Damage, Sink};
 use pages::{Condition, Pages};
 use parking_lot::Mutex;
-use redb::{CursorError, Database, ReadableDatabase, Table, TableDefinition};
+use redb::{CursorError, Database, ReadableDatabase, ReadableTable, Table, TableDefinition};
 use std::iter::Peekable;
 use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -7,6 +7,7 @@
 use crate::Stats;
 use headwater_env::{DiskFile, add, count};
 use parking_lot::Mutex;
+use redb::BackendError;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::{fmt, io};
@@ -169,31 +170,31 @@ impl Pages {
 }
 
 impl redb::StorageBackend for Pages {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         let blocks = self.file.len()?.saturating_sub(GROUPS_OFFSET) / PAGE;
         Ok((blocks - blocks.div_ceil(GROUP_PAGES + 1)) * PAGE)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         if offset < PAGE {
             out.copy_from_slice(&self.header.lock().bytes[header_range(offset, out.len())?]);
             return Ok(());
         }
         count(&self.stats.reads);
-        self.note_damage(self.read_pages(offset, out))
+        Ok(self.note_damage(self.read_pages(offset, out))?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.check_open()?;
         let last = len.div_ceil(PAGE).checked_sub(1);
-        self.file.set_len(last.map_or(0, |page| locate(page).0 + PAGE))
+        Ok(self.file.set_len(last.map_or(0, |page| locate(page).0 + PAGE))?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.check_open()?;
         let mut header = self.header.lock();
         if !header.is_changed {
-            return self.file.sync();
+            return Ok(self.file.sync()?);
         }
         let copy = [&header.bytes[..], &checksum(0, &header.bytes)].concat();
         for offset in HEADER_OFFSETS {
@@ -204,7 +205,7 @@ impl redb::StorageBackend for Pages {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.check_open()?;
         if offset < PAGE {
             let mut header = self.header.lock();

@@ -49,12 +49,10 @@ impl Encoding {
     pub fn append<T: Serialize + ?Sized>(self, value: &T, mut bytes: Vec<u8>) -> Vec<u8> {
         const INFALLIBLE: &str = "serializing to memory cannot fail";
         match self {
-            Encoding::Postcard => postcard::to_extend(value, bytes).expect(INFALLIBLE),
-            Encoding::MessagePack => {
-                rmp_serde::encode::write(&mut bytes, value).expect(INFALLIBLE);
-                bytes
-            }
+            Encoding::Postcard => postcard::to_extend(value, &mut bytes).expect(INFALLIBLE),
+            Encoding::MessagePack => rmp_serde::encode::write(&mut bytes, value).expect(INFALLIBLE),
         }
+        bytes
     }
 
     /// Decodes a value that fills `bytes`.

@@ -44,8 +44,8 @@ impl Sum {
 
     fn digest(&self) -> Digest {
         let mut bytes = [0; 32];
-        for (chunk, word) in bytes.chunks_exact_mut(8).zip(self.0) {
-            chunk.copy_from_slice(&word.to_le_bytes());
+        for (chunk, word) in bytes.as_chunks_mut().0.iter_mut().zip(self.0) {
+            *chunk = word.to_le_bytes();
         }
         Digest(bytes)
     }
@@ -82,8 +82,8 @@ impl Sums {
 pub(crate) fn hash(tag: &'static str, value: &impl Serialize) -> Sum {
     let bytes = sha(tag, value);
     let mut words = [0; 4];
-    for (word, chunk) in words.iter_mut().zip(bytes.chunks_exact(8)) {
-        *word = u64::from_le_bytes(chunk.try_into().expect("chunks are 8 bytes long"));
+    for (word, chunk) in words.iter_mut().zip(bytes.as_chunks().0) {
+        *word = u64::from_le_bytes(*chunk);
     }
     Sum(words)
 }
@@ -104,7 +104,7 @@ fn sha(tag: &'static str, value: &impl Serialize) -> [u8; 32] {
     let mut buffer = [0; 768];
     match postcard::to_slice(value, &mut buffer) {
         Ok(bytes) => sha.update(bytes),
-        Err(_) => sha.update(postcard::to_stdvec(value).expect("serializing to memory cannot fail")),
+        Err(_) => sha.update(postcard::to_vec(value).expect("serializing to memory cannot fail")),
     }
     sha.finalize().into()
 }

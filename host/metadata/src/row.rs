@@ -5,10 +5,13 @@
 use crate::model::{Run, Stream, StreamId};
 use crate::runs::Runs;
 use serde::Serialize;
+use std::convert::Infallible;
 use std::sync::Arc;
 
+pub(crate) type Error = postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>;
+
 /// Appends the row of a stream with `runs` in place of its own.
-pub(crate) fn append(stream: &Stream, runs: impl Serialize, out: Vec<u8>) -> Vec<u8> {
+pub(crate) fn append(stream: &Stream, runs: impl Serialize, mut out: Vec<u8>) -> Vec<u8> {
     let Stream {
         id,
         name,
@@ -35,18 +38,16 @@ pub(crate) fn append(stream: &Stream, runs: impl Serialize, out: Vec<u8>) -> Vec
     let identity = (id, name, created_ms, touched_ms.wrapping_sub(*created_ms), offsets.0.wrapping_sub(id.0));
     let owner = (expiry, ownership, epoch, transfer);
     let content = (start, end, eof, runs, checkpoint, damaged, losses, fork, forks, deleted);
-    postcard::to_extend(&(identity, owner, content), out).expect("serializing to memory cannot fail")
+    postcard::to_extend(&(identity, owner, content), &mut out).expect("serializing to memory cannot fail");
+    out
 }
 
 pub(crate) fn decode(
     row: &[u8],
     content_type: Arc<str>,
     to_runs: impl FnOnce(Vec<Run>) -> Runs,
-) -> postcard::Result<Stream> {
-    let ((identity, owner, content), rest) = postcard::take_from_bytes(row)?;
-    if !rest.is_empty() {
-        return Err(postcard::Error::DeserializeBadEncoding);
-    }
+) -> Result<Stream, Error> {
+    let (identity, owner, content) = postcard::from_bytes_exact(row)?;
 
     let (id, name, created_ms, touched, offsets): (StreamId, &str, u64, u64, u64) = identity;
     let (expiry, ownership, epoch, transfer) = owner;

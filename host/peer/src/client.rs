@@ -50,7 +50,7 @@ pub enum RpcError {
     Body,
     /// The response has an unknown format.
     #[error("failed to decode peer response: {0}")]
-    Decode(#[from] postcard::Error),
+    Decode(#[from] postcard::DeserializerError<postcard::UnexpectedEnd, std::convert::Infallible>),
 }
 
 /// One result for each registered node.

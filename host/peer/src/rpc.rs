@@ -213,7 +213,7 @@ pub(crate) fn status(status: StatusCode) -> Response<ForwardBody> {
 
 /// Encodes a body. `()` encodes as the empty body.
 pub(crate) fn encode<T: Serialize>(value: &T) -> ForwardBody {
-    full(postcard::to_stdvec(value).expect("plain data always encodes"))
+    full(postcard::to_vec(value).expect("plain data always encodes"))
 }
 
 /// Collects a body. Returns `None` if it is truncated or too large.

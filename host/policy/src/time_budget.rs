@@ -51,7 +51,7 @@ impl TimeBudget {
         let change = nanos(earned) - nanos(took.min(MAX_CHARGE));
         let next = |left: i64| Some((left + change).min(nanos(MAX_CREDIT)));
         // The closure never declines.
-        let before = self.left.fetch_update(Relaxed, Relaxed, next).unwrap_or(left);
+        let before = self.left.try_update(Relaxed, Relaxed, next).unwrap_or(left);
         before + change >= 0
     }
 }

@@ -118,7 +118,7 @@ impl DiskFile for BadFile {
 }
 
 fn take(count: &AtomicI64) -> bool {
-    count.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |n| (n > 0).then_some(n - 1)).is_ok()
+    count.try_update(Ordering::SeqCst, Ordering::SeqCst, |n| (n > 0).then_some(n - 1)).is_ok()
 }
 
 impl Disk for BadDisk {

@@ -138,7 +138,7 @@ impl Certificate {
     pub(crate) fn may_warn(&self) -> bool {
         let now = self.env.clock.monotonic().as_secs();
         let postpone = |next| (now >= next).then_some(now + WARNING_INTERVAL.as_secs());
-        self.next_warning.fetch_update(Relaxed, Relaxed, postpone).is_ok()
+        self.next_warning.try_update(Relaxed, Relaxed, postpone).is_ok()
     }
 
     fn role(&self) -> &'static str {

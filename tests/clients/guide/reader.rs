@@ -35,7 +35,7 @@ impl Reader {
     pub async fn follow(&mut self, page: &str) -> Result<()> {
         let page = self.replace_ports(page);
         let parts: Vec<_> = page.split("```").collect();
-        for pair in parts.chunks_exact(2) {
+        for pair in parts.as_chunks::<2>().0 {
             let (language, block) = pair[1].split_once('\n').context("an empty block")?;
             match language {
                 "js" | "toml" => self.save(pair[0], block)?,

@@ -44,7 +44,8 @@ pub async fn run(args: BenchArgs, env: Env) -> anyhow::Result<Exit> {
 pub async fn benchmark(args: &BenchArgs, env: &Env, stop: &CancellationToken) -> anyhow::Result<Report> {
     let server: Uri = args.url.parse().context("invalid --url: percent-encode its path")?;
     let headers: HeaderMap = args.header.iter().cloned().collect();
-    let token = Some(args.credentials.token(env)?).filter(|_| !headers.contains_key(header::AUTHORIZATION));
+    let token = args.credentials.token(env)?;
+    let token = (!headers.contains_key(header::AUTHORIZATION)).then_some(token);
     let driver = Driver {
         headers: Some(Arc::new((server.clone(), headers))),
         token: token.map(Arc::new),

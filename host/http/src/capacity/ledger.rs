@@ -94,7 +94,8 @@ impl Ledger {
 
     /// Counts memory if there is room for it.
     pub fn try_charge(self: &Arc<Self>, purpose: Use, bytes: usize) -> Option<Charge> {
-        Some(self.charge(purpose, bytes)).filter(|_| self.is_affordable(purpose))
+        let charge = self.charge(purpose, bytes);
+        self.is_affordable(purpose).then_some(charge)
     }
 
     /// Whether there is room for what has been charged for a use.

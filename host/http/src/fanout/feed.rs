@@ -195,7 +195,7 @@ impl Reservation<'_> {
     fn resize(&mut self, bytes: usize) -> bool {
         self.total.fetch_sub(self.bytes, Relaxed);
         let add = |total: usize| Some(total + bytes).filter(|total| *total <= self.limit);
-        let fits = self.total.fetch_update(Relaxed, Relaxed, add).is_ok();
+        let fits = self.total.try_update(Relaxed, Relaxed, add).is_ok();
         self.bytes = if fits { bytes } else { 0 };
         fits
     }

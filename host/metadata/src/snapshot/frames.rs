@@ -29,8 +29,7 @@ pub(super) fn encode(summary: Summary, changes: Changes) -> impl Iterator<Item =
             && let Some((key, value)) = rows.next()
         {
             for part in [key, value] {
-                payload =
-                    postcard::to_extend(&part.len(), payload).expect("serializing to memory cannot fail");
+                postcard::to_extend(&part.len(), &mut payload).expect("serializing to memory cannot fail");
                 payload.extend_from_slice(&part);
             }
         }
@@ -129,7 +128,7 @@ impl Decoder {
     }
 }
 
-fn take_row(bytes: &mut &[u8]) -> postcard::Result<Row> {
+fn take_row(bytes: &mut &[u8]) -> Result<Row, crate::row::Error> {
     let ((key, value), rest): ((&[u8], &[u8]), _) = postcard::take_from_bytes(bytes)?;
     *bytes = rest;
     Ok((key.to_vec(), value.to_vec()))

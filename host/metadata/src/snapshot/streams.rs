@@ -43,7 +43,7 @@ pub(super) struct StoredStreams<const FORMAT: u32>(Vec<(Arc<str>, Box<[u8]>)>);
 
 impl<const FORMAT: u32> StoredStreams<FORMAT> {
     pub(super) fn add_to(self, state: &mut State) -> Result<(), LoadError> {
-        let malformed = |error: postcard::Error| DecodeError::Malformed(error.to_string());
+        let malformed = |error: row::Error| DecodeError::Malformed(error.to_string());
         let mut names = Vec::with_capacity(self.0.len());
         for (content_type, row) in self.0 {
             let stream =

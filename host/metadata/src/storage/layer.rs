@@ -248,7 +248,7 @@ pub(crate) fn scan_table<'a, K: Key>(
 }
 
 fn encode<V: Serialize>(value: &V) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("serializing to memory cannot fail")
+    postcard::to_vec(value).expect("serializing to memory cannot fail")
 }
 
 fn decode<V: DeserializeOwned>(base: &dyn Base, bytes: &[u8]) -> V {

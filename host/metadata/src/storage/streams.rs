@@ -6,6 +6,7 @@
 use super::key::Tag;
 use super::layer::{Tally, scan_table};
 use super::{Base, Changes, Order, for_each_difference, merge};
+use crate::codec::Encoding;
 use crate::digest::{EntryHash, Sums};
 use crate::model::{Ownership, Stream, StreamId};
 use crate::names::excess;
@@ -272,8 +273,9 @@ fn rebased(stream: &Arc<Stream>, flushed: Option<&Arc<Stream>>, base: &Arc<dyn B
 }
 
 fn encode(stream: &Stream) -> Vec<u8> {
-    let header = postcard::to_extend(&(&stream.content_type, stream.runs.old()), Vec::with_capacity(256));
-    row::append(stream, stream.runs.recent(), header.expect("serializing to memory cannot fail"))
+    let header = (&stream.content_type, stream.runs.old());
+    let bytes = Encoding::Postcard.append(&header, Vec::with_capacity(256));
+    row::append(stream, stream.runs.recent(), bytes)
 }
 
 fn decode(base: &Arc<dyn Base>, id: StreamId, bytes: &[u8]) -> Stream {

@@ -229,5 +229,5 @@ fn version_15_commands_keep_their_encoding() {
     let current = Command::PlaceDecided { stream, basis, decision, added: Default::default() };
     assert_eq!(rmp_serde::to_vec(&current).unwrap(), rmp_serde::to_vec(&released).unwrap());
     // The first byte is the variant's position.
-    assert_eq!(postcard::to_stdvec(&current).unwrap()[1..], postcard::to_stdvec(&released).unwrap()[1..]);
+    assert_eq!(postcard::to_vec(&current).unwrap()[1..], postcard::to_vec(&released).unwrap()[1..]);
 }

@@ -48,7 +48,7 @@ fn lose_first_reference(changes: &mut Changes) {
 /// As an old page does, replaces a reference with one to an object that has since been deleted.
 fn swap_first_reference(changes: &mut Changes) {
     changes.rows.insert(reference(0), None);
-    let row = postcard::to_stdvec(&References { count: 2, bytes: 2 }).expect("it can be encoded");
+    let row = postcard::to_vec(&References { count: 2, bytes: 2 }).expect("it can be encoded");
     changes.rows.insert(reference(99), Some(row));
 }
 

@@ -97,7 +97,7 @@ impl PlaceCase {
             group.streams = group.streams.saturating_add(spec.streams.unwrap_or(spec.home.is_some().into()));
             group.traffic = stated(spec.traffic.as_ref()).or_else(|| context.traffic.clone());
         }
-        let gained = Some(gained).filter(|_| context.group.is_none() && self.traffic.is_some());
+        let gained = (context.group.is_none() && self.traffic.is_some()).then_some(gained);
         for node in &mut context.nodes {
             let key = NodeKey(node.id.0);
             node.groups = node.groups.saturating_add(self.groups.get(&key).copied().unwrap_or(0));

@@ -4,6 +4,7 @@
 use crate::counters::Counters;
 use crate::dir::check_disk_full;
 use headwater_env::{DiskFile, count};
+use redb::BackendError;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
@@ -20,11 +21,11 @@ impl Backend {
         Backend { file, failed: AtomicBool::new(false), counters }
     }
 
-    fn guard<T>(&self, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    fn guard<T>(&self, work: impl FnOnce() -> io::Result<T>) -> Result<T, BackendError> {
         if self.failed.load(Ordering::Acquire) {
-            return Err(io::Error::other("an earlier write or flush of the log failed"));
+            return Err(io::Error::other("an earlier write or flush of the log failed").into());
         }
-        work().inspect_err(|_| self.failed.store(true, Ordering::Release))
+        Ok(work().inspect_err(|_| self.failed.store(true, Ordering::Release))?)
     }
 }
 
@@ -35,19 +36,19 @@ impl fmt::Debug for Backend {
 }
 
 impl redb::StorageBackend for Backend {
-    fn len(&self) -> io::Result<u64> {
-        self.file.len()
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.file.len()?)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.file.read_at(offset, out)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.file.read_at(offset, out)?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.guard(|| check_disk_full().and_then(|()| self.file.set_len(len)))
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.guard(|| {
             headwater_env::fail_point_blocking!("raft.log.sync", {
                 return Err(io::Error::other("fail point raft.log.sync"));
@@ -57,7 +58,7 @@ impl redb::StorageBackend for Backend {
         })
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.guard(|| check_disk_full().and_then(|()| self.file.write_at(offset, data)))
     }
 }

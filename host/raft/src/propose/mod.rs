@@ -71,7 +71,7 @@ impl Proposer {
 
         let limit = self.core.settings.entry_limit;
         // Measured in postcard at every version, so that an upgrade cannot make a command too large.
-        let size = postcard::experimental::serialized_size(&command).unwrap_or(usize::MAX);
+        let size = postcard::serialized_size(&command).unwrap_or(usize::MAX);
         if size.saturating_add(FRAME_BYTES) > limit {
             return Err(ProposeError::TooLarge { size, limit });
         }

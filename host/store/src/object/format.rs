@@ -50,7 +50,7 @@ impl Index {
     /// Encodes the index and the trailer.
     pub(crate) fn encode(&self) -> Bytes {
         // Serializing to memory cannot fail.
-        let mut index = postcard::to_stdvec(self).unwrap_or_default();
+        let mut index = postcard::to_vec(self).unwrap_or_default();
         index.extend_from_slice(&self.times);
         let mut out = BytesMut::from(&index[..]);
         out.put_u32_le(index.len() as u32);

@@ -100,8 +100,7 @@ fn marks(start: Position, deltas: &[u8]) -> impl Iterator<Item = (Position, u32)
 }
 
 fn append(out: &mut Vec<u8>, value: &impl serde::Serialize) {
-    // Serializing to memory cannot fail.
-    *out = postcard::to_extend(value, std::mem::take(out)).unwrap_or_default();
+    postcard::to_extend(value, out).expect("serializing to memory cannot fail");
 }
 
 fn values<'a, T: Deserialize<'a>>(mut bytes: &'a [u8]) -> impl Iterator<Item = T> {

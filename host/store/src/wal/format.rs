@@ -242,7 +242,7 @@ fn take_extents(body: &Bytes) -> Option<(Option<Vec<Extent>>, usize)> {
         return Some((None, end));
     }
 
-    let extents = body[8..end].chunks_exact(EXTENT).map(|bytes| Extent {
+    let extents = body[8..end].as_chunks::<EXTENT>().0.iter().map(|bytes| Extent {
         stream: StreamId(u64_at(bytes, 0)),
         epoch: StreamEpoch(u64_at(bytes, 8)),
         end: Position(u64_at(bytes, 16)),

@@ -182,15 +182,16 @@ impl RecordMeta {
 }
 
 pub(super) fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
-    postcard::to_extend(value, vec![version]).expect("serializing to memory cannot fail")
+    let mut bytes = vec![version];
+    postcard::to_extend(value, &mut bytes).expect("serializing to memory cannot fail");
+    bytes
 }
 
 pub(super) fn decode<T: for<'a> Deserialize<'a>>(version: u8, bytes: &[u8]) -> Result<T, DecodeError> {
     match bytes.split_first() {
-        Some((&found, rest)) if found == version => match postcard::take_from_bytes(rest) {
-            Ok((value, [])) => Ok(value),
-            _ => Err(DecodeError::Malformed),
-        },
+        Some((&found, rest)) if found == version => {
+            postcard::from_bytes_exact(rest).map_err(|_| DecodeError::Malformed)
+        }
         Some((&found, _)) => Err(DecodeError::Version(found)),
         None => Err(DecodeError::Malformed),
     }

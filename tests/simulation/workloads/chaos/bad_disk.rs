@@ -47,7 +47,7 @@ impl Simulation {
         let disk = self.cluster.world.disk(&machine(node));
         for path in self.engines(node) {
             disk.damage(&path, |bytes| {
-                for page in bytes.chunks_exact_mut(4_096) {
+                for page in bytes.as_chunks_mut::<4_096>().0 {
                     page[self.random.below(4_096) as usize] ^= 1 << self.random.below(8);
                 }
             });

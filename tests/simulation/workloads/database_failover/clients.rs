@@ -59,14 +59,14 @@ impl Clients {
     async fn write_long_stream(self, writer: u64) {
         let name = format!("/long/{writer}");
         self.create(writer, &name, false).await;
-        for turn in writer.. {
+        for turn in writer..u64::MAX {
             self.append(turn, &name).await;
             sleep_ms(600 + 170 * writer).await;
         }
     }
 
     async fn write_short_streams(self, pause_ms: u64) {
-        for number in 0_u64.. {
+        for number in 0..u64::MAX {
             let name = format!("/short/{number}");
             self.create(number, &name, number.is_multiple_of(2)).await;
             self.append(number, &name).await;

@@ -111,7 +111,7 @@ impl Writer {
             8..=12 => Command::Open { stream, epoch },
             13..=15 => Command::Close { stream, epoch, end, touched_ms: u64::from(y) },
             16..=21 => {
-                let streams = [Some(stream), Some(mine).filter(|_| y % 3 == 0)];
+                let streams = [Some(stream), (y % 3 == 0).then_some(mine)];
                 let streams = streams.into_iter().flatten().filter_map(|id| state.stream(id));
                 let mut runs: Vec<_> = streams.map(|stream| self.run(by, stream, x, y)).collect();
                 // More runs than one command drops.
