@@ -3,7 +3,8 @@
 use crate::fixtures::{Release, test_releases};
 use crate::sandbox::Sandbox;
 use crate::transcript::Replay;
-use anyhow::Result;
+use anyhow::{Result, ensure};
+use headwater_metadata::Digest;
 use headwater_node_server::config::WalForm;
 
 test_releases!([until_7075317b, r2e83b061]: recovers_a_node_with_a_file_wal);
@@ -34,6 +35,11 @@ pub const VOLATILE: &[&str] = &[
 async fn recover(release: Release, name: &str, form: WalForm) -> Result<()> {
     let sandbox = Sandbox::restore(release, name).await?;
     let server = sandbox.serve(1, |config| config.storage.wal_form = form).await?;
+
+    let view = server.parts.metadata.view();
+    let default = view.policy_by_name("least-ratio").map(|policy| policy.digest);
+    ensure!(default.is_none_or(Digest::is_default_policy), "{default:?} is not known as the default policy");
+
     Replay { sandbox: &sandbox, server: Some(&server), volatile: VOLATILE }.run(name).await
 }
 

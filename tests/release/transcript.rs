@@ -14,8 +14,19 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
-/// The digest of the policy embedded in the releases. Later builds may embed a recompiled one.
-const RELEASED_BUILTIN: &str = "4b13cf6071141102200b6109c15a31e96419138fe56da502baa7c22a959b31de";
+/// The policies that the releases embedded. This build has compiled them again.
+const RELEASED_POLICIES: [(&str, &str); 10] = [
+    ("highest-id", "7e975f0601dffb7eec4451c1f3e8700384216c51216b5202d5d74e76ab4a7df9"),
+    ("least-loaded", "fbc546f57a96f038a20ed221af82ed1b0a53d179f57d95c7873dccde1db49748"),
+    ("least-ratio", "4b13cf6071141102200b6109c15a31e96419138fe56da502baa7c22a959b31de"),
+    ("locality", "c6ffc6be8bf751f4a1bb5c3040c812aa2ff094146bf6ec60444660038d37b39c"),
+    ("pack", "b41f4cb0b0536d33f7a3411fc85bf24383f7beab954c70ca93e24ae83f07e25e"),
+    ("rendezvous", "a9178b0a3fad2b4233b6f2353b90db7365be300b36ebfda4b656e96fcf296908"),
+    ("reserved", "db61ca07d3b020698da7574a7c92460296cdafe65033783049b6da3ae4b99193"),
+    ("rules", "0ca9236d415e7db676a89887b6a9a81efb843001334726b8dfc617c2343be3e2"),
+    ("tenant-shuffle", "a658db3f9e76d13b27cd8e3e10375e75c4c490415d00b09d4353c97bf4c58c7b"),
+    ("zone-affinity", "2f1507aff3aa296975076e95824cd4e9161a4398a86568d665acdeaec4de4674"),
+];
 /// Stands for the client URL of the node.
 const URL: &str = "{url}";
 
@@ -35,6 +46,16 @@ pub struct Step {
     /// The step waits for background work.
     poll: bool,
     pub expect: Value,
+}
+
+/// Replaces the digests of the embedded policies, whole or abbreviated.
+fn with_released_digests(mut text: String) -> String {
+    for (name, released) in RELEASED_POLICIES {
+        let component = headwater_policy::shipped::get(name).expect("a released policy is still shipped");
+        let digest = headwater_policy::digest_of(component).to_string();
+        text = text.replace(&digest, released).replace(&digest[..12], &released[..12]);
+    }
+    text
 }
 
 /// The streams of a replay whose offsets this build has chosen.
@@ -150,7 +171,7 @@ impl Replay<'_> {
             Some((method, path)) => self.request(method, path, step).await?,
             None => self.command(step).await?,
         };
-        let actual = actual.to_string().replace(&headwater_policy::builtin().0.to_string(), RELEASED_BUILTIN);
+        let actual = with_released_digests(actual.to_string());
         let released_version = format!("\"{}\"", self.sandbox.release.version);
         let actual = actual.replace(concat!('"', env!("CARGO_PKG_VERSION"), '"'), &released_version);
         // With `--single`, later builds listen on IPv6 as well as IPv4.

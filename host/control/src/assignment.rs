@@ -1,10 +1,6 @@
 //! The transfers of drains and rebalances, and the streams that a drain has yet to move. Pure.
 
-use crate::planner::{self, Options};
-use headwater_metadata::{Command, Digest, NodeId, Placement, Stream, StreamEpoch, StreamId, View};
-use headwater_node_peer::ClusterTraffic;
-use headwater_node_stream::StreamLoad;
-use std::collections::BTreeMap;
+use headwater_metadata::{Command, NodeId, Stream, StreamEpoch, StreamId, View};
 use std::sync::Arc;
 
 /// A planned transfer.
@@ -31,29 +27,6 @@ impl Move {
     pub fn command(&self) -> Command {
         Command::Transfer { stream: self.stream, epoch: self.epoch, target: self.target }
     }
-}
-
-/// Chooses new owners for up to `limit` streams open on `node`, skipping pending transfers. Calls the active
-/// policy on behalf of `node` and skips the streams that it refuses.
-pub fn away(view: &View, node: NodeId, placement: &dyn Placement, limit: usize) -> Vec<Move> {
-    let streams = planner::open_streams(view, node).map(|it| it.id);
-    planner::drain(view, node, placement, &ClusterTraffic::default(), streams, limit).into_moves()
-}
-
-/// Plans the fewest transfers that restore each node's share.
-///
-/// Under the built-in policy (digest `built_in`), shares are proportional to slots. A custom policy places
-/// every stream again as if it had no owner, with per-stream load from `busy`. Nodes without slots lose all
-/// their streams. Draining nodes are left to transfer their own.
-pub fn rebalance(
-    view: &View,
-    placement: &dyn Placement,
-    built_in: Digest,
-    busy: &BTreeMap<StreamId, StreamLoad>,
-) -> Vec<Move> {
-    let options =
-        Options { built_in, busy, traffic: &ClusterTraffic::default(), damping: None, has_time: &|| true };
-    planner::rebalance(view, placement, &options).into_moves()
 }
 
 /// The streams that remain on a draining node.

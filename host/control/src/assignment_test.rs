@@ -1,11 +1,25 @@
 //! Tests of drain and rebalance planning.
 
 use super::*;
+use crate::planner::tests::activate_default;
+use crate::planner::{self, Options};
 use headwater_metadata::decision::{PlaceRequest, Verdict};
 use headwater_metadata::testing::*;
-use headwater_metadata::{Candidate, Needs, Outcome, Position, StreamEpoch, least_ratio};
+use headwater_metadata::{Candidate, Digest, Needs, Outcome, Placement, Position, StreamEpoch, least_ratio};
+use headwater_node_peer::ClusterTraffic;
+use headwater_node_stream::StreamLoad;
+use std::collections::BTreeMap;
 
-const NO_POLICY: Digest = Digest([9; 32]);
+/// Up to `limit` transfers of a drain.
+fn away(view: &View, node: NodeId, placement: &dyn Placement, limit: usize) -> Vec<Move> {
+    let streams = planner::open_streams(view, node).map(|it| it.id);
+    planner::drain(view, node, placement, &ClusterTraffic::default(), streams, limit).into_moves()
+}
+
+fn rebalance(view: &View, placement: &dyn Placement, busy: &BTreeMap<StreamId, StreamLoad>) -> Vec<Move> {
+    let options = Options { busy, traffic: &ClusterTraffic::default(), damping: None, has_time: &|| true };
+    planner::rebalance(view, placement, &options).into_moves()
+}
 
 /// A policy implemented by a closure.
 struct Policy<F>(F);
@@ -169,10 +183,10 @@ fn rebalance_is_minimal_and_idempotent() {
         ([0, 0, 0], 0),
     ] {
         let mut cluster = with(have);
-        let moves = rebalance(&cluster.state.view(), &Native, NO_POLICY, &BTreeMap::new());
+        let moves = rebalance(&cluster.state.view(), &Native, &BTreeMap::new());
         assert_eq!(moves.len(), moved, "{have:?}");
         carry_out(&mut cluster, &moves);
-        assert_eq!(rebalance(&cluster.state.view(), &Native, NO_POLICY, &BTreeMap::new()), [], "{have:?}");
+        assert_eq!(rebalance(&cluster.state.view(), &Native, &BTreeMap::new()), [], "{have:?}");
     }
 }
 
@@ -180,28 +194,28 @@ fn rebalance_is_minimal_and_idempotent() {
 fn shares_follow_slots() {
     let mut cluster = with([60, 10, 10]);
     applied(cluster.propose(session(1, 10), slots(2, 2)));
-    let moves = rebalance(&cluster.state.view(), &Native, NO_POLICY, &BTreeMap::new());
+    let moves = rebalance(&cluster.state.view(), &Native, &BTreeMap::new());
     assert_eq!((moves.len(), counts(&moves, |it| it.target)), (40, vec![(2, 30), (3, 10)]));
     applied(cluster.propose(session(1, 10), slots(1, 0)));
-    let moves = rebalance(&cluster.state.view(), &Native, NO_POLICY, &BTreeMap::new());
+    let moves = rebalance(&cluster.state.view(), &Native, &BTreeMap::new());
     assert_eq!(counts(&moves, |it| it.source), [(1, 60)]);
     assert_eq!(counts(&moves, |it| it.target), [(2, 43), (3, 17)], "80 over shares of 2 and 1: 53 and 27");
     applied(cluster.propose(session(1, 10), drain(1)));
-    let moves = rebalance(&cluster.state.view(), &Native, NO_POLICY, &BTreeMap::new());
+    let moves = rebalance(&cluster.state.view(), &Native, &BTreeMap::new());
     assert_eq!(counts(&moves, |it| it.source), [(3, 3)], "a draining node gets no streams: 13 and 7");
     // The policy also places the streams of a node without slots.
     applied(cluster.propose(session(1, 10), undrain(1)));
     with_policy(&mut cluster);
-    let moves = rebalance(&cluster.state.view(), &all_to(3), Digest::BUILTIN, &BTreeMap::new());
+    let moves = rebalance(&cluster.state.view(), &all_to(3), &BTreeMap::new());
     assert_eq!(counts(&moves, |it| it.source), [(1, 60), (2, 10)]);
     assert_eq!(counts(&moves, |it| it.target), [(3, 70)]);
     for node in [2, 3] {
         applied(cluster.propose(session(1, 10), slots(node, 0)));
     }
-    for built_in in [Digest::BUILTIN, cluster.state.active_policy().policy] {
-        let moves = rebalance(&cluster.state.view(), &Native, built_in, &BTreeMap::new());
-        assert_eq!(moves, [], "there are no candidates");
-    }
+    assert_eq!(rebalance(&cluster.state.view(), &Native, &BTreeMap::new()), [], "there are no candidates");
+
+    activate_default(&mut cluster);
+    assert_eq!(rebalance(&cluster.state.view(), &Native, &BTreeMap::new()), [], "nor for the default policy");
 }
 
 #[test]
@@ -215,7 +229,7 @@ fn released_and_least_opened_streams_move_first() {
     let placed = cluster.create(one, "/1/placed");
     let here = Command::Transfer { stream: placed, epoch: StreamEpoch(0), target: NodeId(1) };
     applied(cluster.propose(one, here));
-    let moves = rebalance(&cluster.state.view(), &Native, NO_POLICY, &BTreeMap::new());
+    let moves = rebalance(&cluster.state.view(), &Native, &BTreeMap::new());
     assert_eq!(moves.iter().map(|it| it.stream).collect::<Vec<_>>(), [placed, StreamId(2)]);
 }
 
@@ -223,30 +237,27 @@ fn released_and_least_opened_streams_move_first() {
 fn only_a_custom_policy_is_consulted() {
     let mut cluster = with([4, 4, 4]);
     with_policy(&mut cluster);
-    let active = cluster.state.active_policy().policy;
-    let moves = rebalance(&cluster.state.view(), &all_to(2), Digest::BUILTIN, &BTreeMap::new());
+    let moves = rebalance(&cluster.state.view(), &all_to(2), &BTreeMap::new());
     assert_eq!(counts(&moves, |it| it.source), [(1, 4), (3, 4)]);
     assert_eq!(counts(&moves, |it| it.target), [(2, 8)]);
-    assert_eq!(
-        rebalance(&cluster.state.view(), &all_to(2), active, &BTreeMap::new()),
-        [],
-        "its shares are known"
-    );
+
+    activate_default(&mut cluster);
+    assert_eq!(rebalance(&cluster.state.view(), &all_to(2), &BTreeMap::new()), [], "its shares are known");
 }
 
 #[test]
 fn streams_stay_if_the_policy_fails() {
     let mut cluster = with([8, 4, 0]);
     with_policy(&mut cluster);
-    assert_eq!(rebalance(&cluster.state.view(), &failing(), Digest::BUILTIN, &BTreeMap::new()), []);
+    assert_eq!(rebalance(&cluster.state.view(), &failing(), &BTreeMap::new()), []);
 }
 
 #[test]
 fn counting_policy_balances_with_the_fewest_moves() {
     let mut cluster = with([150, 150, 0]);
     with_policy(&mut cluster);
-    let moves = rebalance(&cluster.state.view(), &counting(), Digest::BUILTIN, &BTreeMap::new());
+    let moves = rebalance(&cluster.state.view(), &counting(), &BTreeMap::new());
     assert_eq!((moves.len(), counts(&moves, |it| it.target)), (100, vec![(3, 100)]));
     carry_out(&mut cluster, &moves);
-    assert_eq!(rebalance(&cluster.state.view(), &counting(), Digest::BUILTIN, &BTreeMap::new()), []);
+    assert_eq!(rebalance(&cluster.state.view(), &counting(), &BTreeMap::new()), []);
 }

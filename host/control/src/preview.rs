@@ -57,9 +57,7 @@ pub async fn plan(
 
         let recorder = FailureRecorder { planner: Planner(&policies), failures: Mutex::default() };
         let none = ClusterTraffic::default();
-        let (built_in, _) = headwater_policy::builtin();
         let options = Options {
-            built_in,
             busy: &busy,
             traffic: if view.inputs(&recorder).traffic { &traffic } else { &none },
             damping: None,

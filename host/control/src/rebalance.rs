@@ -97,15 +97,9 @@ pub(crate) async fn plan_with(
         _ => BTreeMap::new(),
     };
     let traffic = controller.traffic(view).await?;
-    let (built_in, _) = headwater_policy::builtin();
     let planning = controller.evaluate_concurrently(purpose, view, move |view, placement| {
-        let options = Options {
-            built_in,
-            busy: &busy,
-            traffic: &traffic,
-            damping: damping.as_ref(),
-            has_time: &has_time,
-        };
+        let options =
+            Options { busy: &busy, traffic: &traffic, damping: damping.as_ref(), has_time: &has_time };
         planner::rebalance(view, placement, &options)
     });
     planning.await

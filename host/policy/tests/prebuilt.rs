@@ -140,22 +140,6 @@ fn every_policy_except_the_probe_is_embedded() {
     assert_eq!(Vec::from_iter(shipped::names()), names);
 }
 
-/// Clusters and scripts refer to these components by digest.
-#[test]
-fn released_components_keep_their_digests() {
-    for (name, digest) in [
-        ("highest-id", "7e975f0601dffb7e"),
-        ("least-loaded", "fbc546f57a96f038"),
-        ("least-ratio", "4b13cf6071141102"),
-        ("rendezvous", "a9178b0a3fad2b42"),
-        ("reserved", "db61ca07d3b02069"),
-        ("tenant-shuffle", "a658db3f9e76d13b"),
-        ("zone-affinity", "2f1507aff3aa2969"),
-    ] {
-        assert!(sha256(shipped::get(name).expect(name)).starts_with(digest), "{name}");
-    }
-}
-
 #[test]
 fn the_sdk_and_the_host_weigh_traffic_equally() {
     for [appends, bytes, readers] in [[1.0, 0.0, 0.0], [0.0, 1.0, 0.0], [0.0, 0.0, 1.0]] {

@@ -128,7 +128,7 @@ pub async fn load_active(env: &Env, metadata: &Metadata, policies: &Arc<Policies
 
 /// Whether waiting would change no request's route. The default policy routes like the native rule.
 fn is_loaded(policies: &Policies, view: &View) -> bool {
-    let is_default = view.active_policy().policy == Digest::LEAST_RATIO;
+    let is_default = view.active_policy().policy.is_default_policy();
     policies.routes_with(view) || policies.cannot_route(view) || (is_default && policies.can_route(view))
 }
 

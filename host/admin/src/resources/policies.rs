@@ -208,9 +208,9 @@ pub async fn store(
 
     let Report { description, size, .. } = checked;
     let digest = headwater_policy::digest_of(&component);
-    let built_in = headwater_policy::builtin().0;
     let view = state.metadata.view();
-    if digest != built_in && view.policy_by_name(&name).is_some_and(|policy| policy.digest == built_in) {
+    let replaces_default = view.policy_by_name(&name).is_some_and(|policy| policy.digest.is_default_policy());
+    if replaces_default && !digest.is_default_policy() {
         return Err(Problem::conflict(format!(
             "`{name}` is the built-in policy: push this one under another name"
         )));

@@ -8,7 +8,7 @@ mod rebalancer;
 mod single;
 mod spread;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 #[cfg(test)]
 mod workload_tests;
 
@@ -21,7 +21,7 @@ pub use single::explain;
 use crate::EvaluateError;
 use crate::assignment::Move;
 use headwater_metadata::decision::{Decision, Rates, Trigger};
-use headwater_metadata::{Candidate, Command, Digest, NodeId, Placement, Stream, StreamId, View};
+use headwater_metadata::{Candidate, Command, NodeId, Placement, Stream, StreamId, View};
 use headwater_node_peer::{ClusterTraffic, StreamSample};
 use headwater_node_stream::StreamLoad;
 use std::collections::BTreeMap;
@@ -102,8 +102,6 @@ impl From<Move> for Step {
 }
 
 pub(crate) struct Options<'a> {
-    /// The digest of the default policy, whose shares are computed without calling it.
-    pub built_in: Digest,
     /// For a policy that uses load reports.
     pub busy: &'a BTreeMap<StreamId, StreamLoad>,
     /// For a policy that uses traffic.
@@ -113,10 +111,10 @@ pub(crate) struct Options<'a> {
     pub has_time: &'a dyn Fn() -> bool,
 }
 
-/// Plans the fewest transfers that satisfy the active policy.
+/// Plans the fewest transfers that satisfy the active policy. The default one's shares are computed without calling it.
 pub(crate) fn rebalance(view: &View, placement: &dyn Placement, options: &Options<'_>) -> Plan {
     match view.asked_policy() {
-        Some(policy) if policy.digest != options.built_in => by_policy::plan(view, placement, options),
+        Some(policy) if !policy.digest.is_default_policy() => by_policy::plan(view, placement, options),
         _ => by_share::plan(view, options.damping),
     }
 }
@@ -137,8 +135,7 @@ fn with_traffic(
     let busy = &BTreeMap::from_iter(loads);
     let none = ClusterTraffic::default();
     let traffic = if view.inputs(placement).traffic { traffic } else { &none };
-    let (built_in, _) = headwater_policy::builtin();
-    rebalance(view, placement, &Options { built_in, busy, traffic, damping, has_time })
+    rebalance(view, placement, &Options { busy, traffic, damping, has_time })
 }
 
 /// The load of each node that reported its traffic, once pending transfers complete.

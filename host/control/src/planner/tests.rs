@@ -3,7 +3,7 @@
 use super::*;
 use headwater_metadata::decision::{PlaceRequest, Settings, Verdict};
 use headwater_metadata::testing::{Cluster, Native, session, slots, three};
-use headwater_metadata::{Entry, Needs, Outcome, Position, Rejection, sha256, version};
+use headwater_metadata::{Digest, Entry, Needs, Outcome, Position, Rejection, sha256, version};
 use std::sync::LazyLock;
 
 const COOLDOWN_MS: u64 = 300_000;
@@ -54,6 +54,24 @@ fn cluster(counts: [u64; 3]) -> Cluster {
     cluster
 }
 
+/// Replaces the custom policy.
+pub(crate) fn activate_default(cluster: &mut Cluster) {
+    let (policy, component) = headwater_policy::builtin();
+    let name = "least-ratio".into();
+    let version = "1".into();
+    let needs = Needs::default();
+    apply(cluster, 1, Command::PutPolicy { name, version, needs, component: component.into() });
+    apply(cluster, 1, Command::ActivatePolicy { policy, after: None });
+}
+
+fn view(counts: [u64; 3], is_default: bool) -> View {
+    let mut cluster = cluster(counts);
+    if is_default {
+        activate_default(&mut cluster);
+    }
+    cluster.state.view()
+}
+
 fn change_a_label(cluster: &mut Cluster) {
     let labels = Some([("k".to_owned(), "v".to_owned())].into());
     apply(cluster, 1, Command::SetNode { node: NodeId(1), slots: None, labels, draining: None });
@@ -73,13 +91,7 @@ fn transfer(cluster: &mut Cluster, target: u64, trigger: Trigger) {
 
 fn options() -> Options<'static> {
     static IDLE: BTreeMap<StreamId, StreamLoad> = BTreeMap::new();
-    Options {
-        built_in: Digest::BUILTIN,
-        busy: &IDLE,
-        traffic: &NO_TRAFFIC,
-        damping: None,
-        has_time: &|| true,
-    }
+    Options { busy: &IDLE, traffic: &NO_TRAFFIC, damping: None, has_time: &|| true }
 }
 
 fn manual(cluster: &Cluster, policy: &dyn Placement) -> Plan {
@@ -97,13 +109,11 @@ fn targets(plan: &Plan) -> Vec<u64> {
 
 #[test]
 fn only_a_custom_policy_can_time_out() {
-    let view = cluster([9, 0, 0]).state.view();
-    for (built_in, has_time, expected) in [
-        (sha256(b"p"), false, (6, false)),
-        (Digest::BUILTIN, true, (6, false)),
-        (Digest::BUILTIN, false, (0, true)),
-    ] {
-        let plan = rebalance(&view, &Native, &Options { built_in, has_time: &|| has_time, ..options() });
+    for (is_default, has_time, expected) in
+        [(true, false, (6, false)), (false, true, (6, false)), (false, false, (0, true))]
+    {
+        let view = view([9, 0, 0], is_default);
+        let plan = rebalance(&view, &Native, &Options { has_time: &|| has_time, ..options() });
         assert_eq!((plan.steps.len(), plan.timed_out), expected);
     }
 }
@@ -146,9 +156,9 @@ fn a_label_change_invalidates_the_plan() {
 fn small_differences_move_nothing_automatically() {
     let damping = Damping::default();
     for (counts, moves) in [([3, 3, 4], false), ([98, 100, 103], false), ([90, 100, 110], true)] {
-        let view = cluster(counts).state.view();
-        for built_in in [Digest::BUILTIN, sha256(b"p")] {
-            let plan = rebalance(&view, &Native, &Options { built_in, damping: Some(&damping), ..options() });
+        for is_default in [false, true] {
+            let view = view(counts, is_default);
+            let plan = rebalance(&view, &Native, &Options { damping: Some(&damping), ..options() });
             assert_eq!(!plan.steps.is_empty(), moves, "{counts:?}");
         }
     }

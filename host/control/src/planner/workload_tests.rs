@@ -3,7 +3,9 @@
 use super::*;
 use headwater_metadata::decision::{GroupRequest, Inputs, PlaceRequest, Settings, Traffic, Verdict};
 use headwater_metadata::testing::{self, Cluster, session};
-use headwater_metadata::{AutoRebalance, Entry, Needs, Outcome, Position, least_ratio, sha256, version};
+use headwater_metadata::{
+    AutoRebalance, Digest, Entry, Needs, Outcome, Position, least_ratio, sha256, version,
+};
 use headwater_policy_sdk::v3 as sdk;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -193,12 +195,15 @@ fn twelve_rooms(node: impl Fn(u64) -> u64) -> World {
 #[test]
 fn new_nodes_get_a_share_of_every_tenant() {
     for (prefix, nodes, size) in [("", 4, 60), ("", 5, 60), ("", 4, 3), ("/tenants", 4, 6)] {
-        for built_in in [Digest::BUILTIN, sha256(b"p")] {
+        for is_default in [false, true] {
             let streams = (0..8 * size).map(|n| (format!("{prefix}/{}/{n}", n / size), n % 3 + 1));
             let mut world = World::new(nodes, Policy::FewestStreams, streams);
+            if is_default {
+                super::tests::activate_default(&mut world.cluster);
+            }
             let busy = &BTreeMap::new();
             let traffic = &ClusterTraffic::default();
-            let options = Options { built_in, busy, traffic, damping: None, has_time: &|| true };
+            let options = Options { busy, traffic, damping: None, has_time: &|| true };
             let moves =
                 world.carry_out(rebalance(&world.cluster.state.view(), &world.policy, &options).steps);
             assert_eq!(moves as u64, 8 * size / nodes * (nodes - 3));

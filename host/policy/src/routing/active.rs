@@ -9,7 +9,7 @@ use super::{
 use crate::counters::Cause;
 use crate::fault::Fault;
 use crate::policies::{Activation, Policies, should_log};
-use crate::{builtin, scenario};
+use crate::scenario;
 use headwater_env::count;
 use headwater_metadata::decision::OnFailure;
 use headwater_metadata::{Digest, NodeId, State};
@@ -57,7 +57,7 @@ impl Policies {
         };
 
         // Interface 0.2.0 lets a policy keep state between calls. The built-in one keeps none.
-        let is_pure = active.settings.can_refuse || digest == builtin().0;
+        let is_pure = active.settings.can_refuse || digest.is_default_policy();
         let replay_or_call = || {
             let now = self.options.clock.monotonic();
             active.recent_faults.replay(input, pool.program(), now).map_or_else(call, Err)

@@ -27,7 +27,7 @@ use futures_util::{Stream, StreamExt};
 use headwater_env::{Env, add, count};
 use headwater_metadata::snapshot::{DecodeError, LoadError};
 use headwater_metadata::storage::Flushed;
-use headwater_metadata::{self as metadata, Command, Digest, Outcome, Placement, State};
+use headwater_metadata::{self as metadata, Command, Outcome, Placement, State};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader, RaftSnapshotBuilder};
@@ -259,7 +259,7 @@ impl StateMachine {
         if policy_engine.is_some() {
             let mut decided = self.state.decided_after(index - 1).map(|(_, event)| event);
             self.warm_activation =
-                decided.find(|it| it.decision.by == Digest::LEAST_RATIO).map(|it| it.activation);
+                decided.find(|it| it.decision.by.is_default_policy()).map(|it| it.activation);
         }
         self.keep_replay_short(index, replaced);
         count(&self.counters.entries_applied);

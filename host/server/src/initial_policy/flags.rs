@@ -108,7 +108,7 @@ impl PolicyFlags {
         let name = self.initial_policy_name.as_deref().unwrap_or(&description.name);
         check_policy_name(name).map_err(|error| anyhow!("{error}; set --initial-policy-name"))?;
         ensure!(
-            name != "least-ratio" || digest == headwater_policy::builtin().0,
+            name != "least-ratio" || digest.is_default_policy(),
             "`{name}` is the built-in policy; set --initial-policy-name"
         );
 

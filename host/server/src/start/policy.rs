@@ -6,7 +6,7 @@ use super::standby;
 use crate::NodeError;
 use crate::config::ConfigError;
 use crate::store_probe::retry;
-use headwater_metadata::{Digest, State};
+use headwater_metadata::State;
 use headwater_policy::{NotReady, Policies};
 use headwater_store::Store;
 
@@ -22,8 +22,7 @@ impl UnloadedPolicy {
     ) -> Option<UnloadedPolicy> {
         let cause = compiled.err()?;
         // The native rule routes like the default policy, and is the fallback for a broken one.
-        let has_substitute =
-            state.active_policy().policy == Digest::LEAST_RATIO || policies.cannot_route(state);
+        let has_substitute = state.active_policy().policy.is_default_policy() || policies.cannot_route(state);
         if has_substitute && policies.can_route(state) {
             return None;
         }

@@ -87,7 +87,7 @@ pub fn has_to_be_placed(view: &View, effective: Effective, here: NodeId) -> bool
 /// Whether the policy only balances, so that any node with slots is a valid owner.
 fn has_default_policy(view: &View) -> bool {
     let active = view.active_policy().policy;
-    !view.is_enforced() && (active == Digest::BUILTIN || active == Digest::LEAST_RATIO)
+    !view.is_enforced() && (active == Digest::BUILTIN || active.is_default_policy())
 }
 
 /// Whether a stream is released and not open again, and `here` would be a valid owner without the policy's choice.
