@@ -26,7 +26,7 @@ pub const RELEASE_089F542: Release = Release {
     version: "0.1.0",
     cluster_version: V14,
     database_started: None,
-    checksums: "767586b9cefc8086cefa065e4fb7b356ae3227df7c2dda33fd9978ec97e4a7ee",
+    checksums: "941ce9e81872ed01b8ea3615d05b2decf04e11e199c1837484a205f4838e81d4",
 };
 
 pub const RELEASE_3B67E78: Release = Release {
@@ -34,7 +34,7 @@ pub const RELEASE_3B67E78: Release = Release {
     version: "0.1.0",
     cluster_version: V15,
     database_started: None,
-    checksums: "d87ff812081ae5f9fe16d2b4fdf03ce85ae4baa9ad7d0887bf0d33bd5dc86bc4",
+    checksums: "60118be2a9b5526b6f5cc2012d5a240d693d84f7b1b2fc2b01ac2d4989f8b195",
 };
 
 pub const RELEASE_D5EEC1CB: Release = Release {
@@ -42,7 +42,7 @@ pub const RELEASE_D5EEC1CB: Release = Release {
     version: "0.1.0",
     cluster_version: V16,
     database_started: None,
-    checksums: "c989a7699cc379242f5c28e84b9218315a7d9afcce0f92e711d55ec15a4e330f",
+    checksums: "3e0c32703ef1d916e50ad717480a8b31d9bd09f333b6858277f400e285a101c1",
 };
 
 pub const RELEASE_F6034DE6: Release = Release {

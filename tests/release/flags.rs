@@ -6,7 +6,10 @@ use anyhow::{Result, ensure};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-test_releases!(all: released_arguments_are_still_offered);
+test_releases!(
+    [since_f6034de6, da8f3764, e64c2242, r7075317b, c0fca0aa, r0dd7ace6, r2e83b061]:
+    released_arguments_are_still_offered
+);
 
 /// Up to release 0.1.7, their defaults let anyone in, or let a policy fail open.
 const WITHOUT_DEFAULT: [&str; 3] = ["--auth <", "--cors-origin <", "--initial-policy-on-failure <"];

@@ -14,15 +14,15 @@ use std::process::Stdio;
 use std::time::Duration;
 
 test_releases!(
-    since_089f542: admin_api_and_metrics,
+    since_f6034de6: admin_api_and_metrics,
     cli_against_a_cluster,
     configuration_from_flags_and_variables,
-    released_component_makes_the_same_decisions,
+    diagnosis_tokens_backups_and_removal,
     log_filter_and_json_keys,
 );
+test_releases!(since_089f542: released_component_makes_the_same_decisions);
 test_releases!(all: the_binary_and_the_chart_have_a_new_version);
 test_releases!([da8f3764, e64c2242, r7075317b, c0fca0aa, r0dd7ace6, r2e83b061]: added_commands_routes_and_metrics);
-test_releases!(since_3b67e78: diagnosis_tokens_backups_and_removal);
 test_releases!(since_d5eec1cb: wit_interfaces_are_unchanged);
 
 #[rustfmt::skip]
