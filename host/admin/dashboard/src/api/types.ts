@@ -128,13 +128,11 @@ export interface Stream {
   /** Only in the response for one stream. */
   tail?: number | null
   retention: { age: string | null; bytes: number | null }
-  /** Absent, like `expires_at`, if a proxy led the request to an older node. */
-  ttl_seconds?: number | null
-  expires_at?: string | null
+  ttl_seconds: number | null
+  expires_at: string | null
   eof: boolean
-  /** Absent, like `close_after_seconds`, from an older node. */
-  close_reason?: string | null
-  close_after_seconds?: number | null
+  close_reason: string | null
+  close_after_seconds: number | null
   damaged: boolean
   transfer: { source: NodeId; target: NodeId } | null
   waits_for: string | null
@@ -204,7 +202,6 @@ export interface Backlog {
   largest: { stream: string; bytes: number; acked_offset: string }[]
 }
 
-/** Older nodes omit the optional fields. */
 export interface Subscription {
   root: string
   id: string
@@ -213,12 +210,12 @@ export interface Subscription {
   status: string
   failures: number
   retry_after: number | null
-  pattern?: string | null
-  linked_streams?: number
-  description?: string | null
-  wake?: { delivered: boolean; worker: string | null } | null
-  backlog?: Backlog
-  last_error?: { message: string; at_ms: number; node: NodeId } | null
+  pattern: string | null
+  linked_streams: number
+  description: string | null
+  wake: { delivered: boolean; worker: string | null } | null
+  backlog: Backlog
+  last_error: { message: string; at_ms: number; node: NodeId } | null
 }
 
 export interface Policy {
@@ -246,11 +243,10 @@ export interface PolicyList {
   active: string
   settings: { version: number; config: string; on_failure: FailureMode; probation_until_ms: number | null }
   previous: string | null
-  /** Absent, like `previous_on_failure` and `shadow_config`, from an older node. */
-  previous_config?: string | null
-  previous_on_failure?: FailureMode | null
+  previous_config: string | null
+  previous_on_failure: FailureMode | null
   shadow: string | null
-  shadow_config?: string | null
+  shadow_config: string | null
   without_effect: string | null
   policies: Policy[]
   audit: AuditEntry[]
@@ -290,7 +286,7 @@ export interface RouteDecision {
   status: number | null
   reason: string | null
   count: number
-  age_seconds: number | null
+  age_seconds: number
   current: boolean
   rule_line: number | null
   rejected: string[]
@@ -327,10 +323,9 @@ export interface DecisionChanges {
 export interface Rehearsal {
   passed: boolean
   summary: string
-  /** Absent, like `on_failure` and `lifted`, from an older node. */
-  active_version?: number | null
-  on_failure?: FailureMode | null
-  lifted?: string[]
+  active_version: number | null
+  on_failure: FailureMode | null
+  lifted: string[]
   regressions: { kind: string; examples: { input: string; reason: string }[] }[]
   lockouts: string[]
   difference: { requests: DecisionChanges; placements: DecisionChanges } | null

@@ -52,7 +52,7 @@ function Row({ decision }: { decision: RouteDecision }) {
       </td>
       <td>{client ?? "unknown"}</td>
       <td class="number">{decision.count > 0 ? count(decision.count) : "–"}</td>
-      <td class="number">{seconds === null ? "in the last hour" : `${age(seconds * 1000)} ago`}</td>
+      <td class="number">{age(seconds * 1000)} ago</td>
       <td>
         {status === null ? action : <Badge tone={decision.current ? "error" : undefined}>{`reject ${status}`}</Badge>}{" "}
         {reason !== null && <Text>{status === null ? `to ${reason}` : reason}</Text>}

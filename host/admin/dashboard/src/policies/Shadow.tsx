@@ -61,7 +61,7 @@ export function Shadow({ list, digest }: { list: PolicyList; digest: string }) {
         {since.map(({ node, age_seconds: seconds }) => (
           <span class="detail">
             {seconds === null
-              ? `Node ${node} reports only totals and examples, as in an older release.`
+              ? `Node ${node} reported only totals and examples.`
               : `Node ${node} began to count ${age(seconds * 1000)} ago.`}
           </span>
         ))}

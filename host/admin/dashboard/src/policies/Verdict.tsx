@@ -11,7 +11,7 @@ export const liftsRule = ({ regressions }: Rehearsal) => regressions.some(isLift
 
 /** The result of a rehearsal, as `policy activate` prints it. */
 export function Verdict({ rehearsal }: { rehearsal: Rehearsal }) {
-  const { passed, summary, regressions, lockouts, lifted = [], difference, causes, warnings, gaps, caveats } = rehearsal
+  const { passed, summary, regressions, lockouts, lifted, difference, causes, warnings, gaps, caveats } = rehearsal
   const isCutShort = !passed && regressions.length === 0
   const isClear = passed && warnings.length + lifted.length === 0
   return (

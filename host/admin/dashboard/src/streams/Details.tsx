@@ -55,7 +55,7 @@ function decode(name: string): string {
 function Facts({ stream }: { stream: Stream }) {
   const { age, bytes: maxBytes } = stream.retention
   const limits = [age, maxBytes === null ? null : bytes(maxBytes)].filter((limit) => limit !== null)
-  const expires = (stream.ttl_seconds ?? stream.expires_at ?? null) !== null
+  const expires = (stream.ttl_seconds ?? stream.expires_at) !== null
   return (
     <dl class="facts">
       <Fact name="Owner">{stream.owner === null ? "None" : `Node ${stream.owner}`}</Fact>
@@ -72,7 +72,7 @@ function Facts({ stream }: { stream: Stream }) {
       <Fact name="Expires">
         <Expiry {...stream} />
       </Fact>
-      {!stream.eof && typeof stream.close_after_seconds === "number" && (
+      {!stream.eof && stream.close_after_seconds !== null && (
         <Fact name="Closes">After {duration(stream.close_after_seconds)} without an append or a renewal</Fact>
       )}
     </dl>
@@ -86,7 +86,7 @@ function Expiry({ ttl_seconds: ttl, expires_at: at }: Stream) {
         {time(Date.parse(at))}
       </time>
     )
-  if (typeof ttl !== "number") return <>{ttl === null ? "Never" : "Unknown"}</>
+  if (ttl === null) return <>Never</>
   // A larger number was rounded when the response was parsed.
   const idle = Number.isSafeInteger(ttl) ? duration(ttl) : "over 285 million years"
   return <span title="Loading messages here counts as a read">After {idle} without a read or an append</span>

@@ -9,7 +9,7 @@ const TYPES: Record<string, string> = { webhook: "Webhook", "pull-wake": "Wake s
 const LENGTH = 120
 
 export function SubscriptionRow({ subscription }: { subscription: Subscription }) {
-  const { id, root, pattern, linked_streams: linked = 0, description, type, to, backlog } = subscription
+  const { id, root, pattern, linked_streams: linked, description, type, to, backlog } = subscription
   return (
     <tr>
       <th scope="row">
@@ -43,7 +43,9 @@ export function SubscriptionRow({ subscription }: { subscription: Subscription }
       <td data-label="Status">
         <Status {...subscription} />
       </td>
-      <td data-label="Backlog">{backlog ? <BacklogCell {...backlog} /> : "Unknown"}</td>
+      <td data-label="Backlog">
+        <BacklogCell {...backlog} />
+      </td>
       <td data-label="Last error">
         <LastError {...subscription} />
       </td>

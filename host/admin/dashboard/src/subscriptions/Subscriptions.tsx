@@ -14,14 +14,14 @@ const PAUSE_PER_SUBSCRIPTION = 2
 const isFailing = ({ status }: Subscription) => status === "failed"
 
 function pause(all: Subscription[]): number {
-  const isCostly = all.some(({ backlog }) => backlog?.complete === false)
+  const isCostly = all.some(({ backlog }) => !backlog.complete)
   return (isCostly ? SLOW : FAST) + all.length * PAUSE_PER_SUBSCRIPTION
 }
 
 export function Subscriptions() {
   const source = usePoll<Subscription[]>("subscriptions", pause)
   const all = source.data ?? []
-  const [failing, behind] = [all.filter(isFailing), all.filter(({ backlog }) => backlog?.bytes)]
+  const [failing, behind] = [all.filter(isFailing), all.filter(({ backlog }) => backlog.bytes)]
   const summary = `${plural(all.length, "subscription")}: ${count(failing.length)} failing, ${count(behind.length)} with a backlog.`
   return (
     <Card title="Subscriptions" subtitle={all.length > 0 && summary} source={source}>
@@ -46,7 +46,7 @@ function Ranking({ all }: { all: Subscription[] }) {
     )
   const ranked = all
     .filter(matches)
-    .sort((a, b) => Number(isFailing(b)) - Number(isFailing(a)) || (b.backlog?.bytes ?? 0) - (a.backlog?.bytes ?? 0))
+    .sort((a, b) => Number(isFailing(b)) - Number(isFailing(a)) || b.backlog.bytes - a.backlog.bytes)
   return (
     <div class="stack subscriptions">
       <input
