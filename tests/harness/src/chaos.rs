@@ -35,9 +35,11 @@ impl Random {
     }
 }
 
-/// The seed of this run: `HEADWATER_SEED`, or a constant, so that results depend only on the code.
+/// The seed of this run: `HEADWATER_SEED`, or the one that `tests/run long simulation` has drawn. Otherwise it is a
+/// constant, so that results depend only on the code.
 pub fn seed() -> u64 {
-    std::env::var("HEADWATER_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1)
+    let seed = std::env::var("HEADWATER_SEED").or_else(|_| std::env::var("HEADWATER_TEST_DRAWN_SEED"));
+    seed.ok().and_then(|seed| seed.parse().ok()).unwrap_or(1)
 }
 
 /// The number of consecutive rounds that cover every kind of fault.

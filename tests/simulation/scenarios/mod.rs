@@ -1,8 +1,8 @@
 //! Scripted failure scenarios whose outcome depends on timeouts, clocks or a precise interleaving.
 //!
-//! By default a test that uses [`scenario`] runs once, on the file WAL. `tests/run long` runs it with several
-//! seeds on both WAL formats. `HEADWATER_SEED` sets the first seed. Tests that call `run` choose their own
-//! seed.
+//! By default a test that uses [`scenario`] runs once, with seed 1 on the file WAL. `tests/run long` draws a seed,
+//! and runs it with that and the next on both WAL formats. `HEADWATER_SEED` sets the first seed. Tests that call
+//! `run` choose their own seed.
 
 mod access;
 mod backup;
