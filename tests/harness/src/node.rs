@@ -360,6 +360,18 @@ impl Node {
         Ok(fs::read_dir(format!("/proc/{}/fd", self.pid()?.as_raw_nonzero()))?.count() as u64)
     }
 
+    /// The user and system CPU time of the process.
+    pub fn cpu_time(&self) -> Result<Duration> {
+        /// The unit of times in /proc (`USER_HZ`).
+        const TICK: Duration = Duration::from_millis(10);
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid()?.as_raw_nonzero()))?;
+
+        // The parenthesized command name can contain spaces.
+        let (_, fields) = stat.rsplit_once(')').context("cannot parse /proc/PID/stat")?;
+        let ticks = fields.split_whitespace().skip(11).take(2).map(str::parse::<u32>);
+        Ok(TICK * ticks.sum::<Result<u32, _>>()?)
+    }
+
     /// How the process exited, or `None` if it has not.
     pub fn poll_exit(&self) -> Option<Ended> {
         let mut running = held(&self.running);

@@ -5,9 +5,7 @@ use headwater_harness::wait::WAIT_TIMEOUT;
 use headwater_harness::{ports, run};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use std::fs;
 use std::net::TcpStream;
-use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
@@ -117,35 +115,4 @@ fn readers_reports_memory_and_delivery_time() {
 #[test]
 fn restore_reports_each_step() {
     run(async { expect_rows(&report_of("restore --streams=10", [0]).await?, 4, "seconds") });
-}
-
-#[test]
-#[ignore = "long"]
-fn routing_compares_the_policies() {
-    run(async {
-        expect_rows(&report_of("routing --turns=1 --connections=2", 0..8).await?, 3, "rules_ratio")
-    });
-}
-
-#[test]
-#[ignore = "long"]
-fn archive_compares_the_clusters() {
-    run(async {
-        // Stands in for release 089f542 by starting from a new cluster that it created.
-        let script = format!(
-            r#"#!/bin/sh
-            for arg; do [ "$previous" = --data ] && dir=$(dirname "$arg"); previous=$arg; done
-            tar -xzf '{}/tests/release/089f542/peer-leader.tar.gz' -C "$dir" && mv "$dir/data-1" "$dir/node-1" &&
-                exec '{}' "$@""#,
-            env!("CARGO_MANIFEST_DIR"),
-            env!("CARGO_BIN_EXE_headwater")
-        );
-        let dir = tempfile::tempdir()?;
-        let release = dir.path().join("release");
-        fs::write(&release, script)?;
-        fs::set_permissions(&release, fs::Permissions::from_mode(0o755))?;
-        let args =
-            format!("archive --nodes=1 --turns=2 --connections=32 --bootstrap-with={}", release.display());
-        expect_rows(&report_of(&args, [0, 10, 20]).await?, 6, "ratio")
-    });
 }

@@ -1,6 +1,6 @@
 //! Arguments of the benchmarks.
 
-use super::{archive, batch, failover, readers, restore, routing};
+use super::{batch, failover, readers, restore};
 use crate::credentials::Credentials;
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
@@ -124,12 +124,6 @@ pub enum BenchCommand {
     Failover(failover::FailoverArgs),
     /// Measure the memory use and delivery time of live readers on a dedicated local node.
     Readers(readers::ReadersArgs),
-    /// Compare component and native routing throughput on dedicated local clusters.
-    #[command(hide = true)]
-    Routing(routing::RoutingArgs),
-    /// Compare appends and creates with and without the metadata archive, on dedicated local clusters.
-    #[command(hide = true)]
-    Archive(archive::ArchiveArgs),
     /// Measure the time to restore a dedicated local node from its store.
     Restore(restore::RestoreArgs),
 }

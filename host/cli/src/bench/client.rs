@@ -11,7 +11,6 @@ use headwater_env::Env;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{SendRequest, handshake};
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,8 +56,6 @@ impl Response {
 
 /// The connections of one worker.
 pub struct Connection {
-    /// Sent as `X-Forwarded-For`.
-    pub forwarded_for: Option<Ipv4Addr>,
     /// Extra headers, and the only server that receives them: they may be credentials.
     pub headers: Option<Arc<(Uri, HeaderMap)>>,
     /// The `Authorization` value for every request. It limits which redirects are followed.
@@ -74,15 +71,7 @@ impl Connection {
     pub fn new(env: &Env) -> Connection {
         let env = env.clone();
         let roots = Roots::default();
-        Connection {
-            forwarded_for: None,
-            headers: None,
-            token: None,
-            roots,
-            proxies: Proxies::default(),
-            env,
-            open: Vec::new(),
-        }
+        Connection { headers: None, token: None, roots, proxies: Proxies::default(), env, open: Vec::new() }
     }
 
     /// Connects to a server ahead of the first request.
@@ -102,15 +91,6 @@ impl Connection {
         result.with_context(|| format!("{method} {url}"))
     }
 
-    /// Sends a request and returns its status, without following redirects.
-    pub async fn once(&mut self, method: Method, url: &str, body: Bytes) -> anyhow::Result<StatusCode> {
-        let env = self.env.clone();
-        let reply = with_timeout(&env, self.send(&method, url, body)).await;
-        Ok(match reply.with_context(|| format!("{method} {url}"))? {
-            Reply::Response(Response { status, .. }) | Reply::Redirect(status, _) => status,
-        })
-    }
-
     async fn follow(&mut self, method: &Method, url: &str, body: Bytes) -> anyhow::Result<Response> {
         let mut url = url.to_owned();
         let mut has_renewed = false;
@@ -125,7 +105,7 @@ impl Connection {
                         return Ok(response);
                     }
                 }
-                Reply::Redirect(_, next) => {
+                Reply::Redirect(next) => {
                     // Forwarding would change what is measured, so the user has to ask for it.
                     let reached = self.sender(&next.parse()?).await;
                     reached.map_err(|error| {
@@ -152,9 +132,6 @@ impl Connection {
         // hyper omits a length of zero, which some servers reject with 411.
         if method == Method::PUT {
             request = request.header(header::CONTENT_LENGTH, body.len());
-        }
-        if let Some(client) = self.forwarded_for {
-            request = request.header("x-forwarded-for", client.to_string());
         }
         if let Some(token) = self.authorization() {
             request = request.header(header::AUTHORIZATION, token).header(FOLLOW_REDIRECTS, 1);
@@ -204,7 +181,7 @@ impl Connection {
                 Some(_) => check_token_redirect(url, next.as_str(), response.headers())?,
                 None => check_redirect(url, next.as_str())?,
             }
-            return Ok(Reply::Redirect(status, next.into()));
+            return Ok(Reply::Redirect(next.into()));
         }
 
         Ok(Reply::Response(Response {
@@ -250,5 +227,5 @@ async fn with_timeout<T>(env: &Env, step: impl Future<Output = anyhow::Result<T>
 
 enum Reply {
     Response(Response),
-    Redirect(StatusCode, String),
+    Redirect(String),
 }

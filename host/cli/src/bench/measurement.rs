@@ -1,15 +1,9 @@
-//! Collects latencies and errors from concurrent workers, and CPU time from nodes.
+//! Collects latencies and errors from concurrent workers.
 
 use super::histogram::Histogram;
 use crate::output::format::plural;
-use anyhow::{Context, bail};
-use headwater_env::Env;
-use std::path::PathBuf;
+use anyhow::bail;
 use std::time::Duration;
-use tokio::process::Child;
-
-/// The unit of CPU times in /proc (`USER_HZ`).
-const TICK: Duration = Duration::from_millis(10);
 
 /// The results of one workload.
 #[derive(Clone, Debug, Default)]
@@ -71,16 +65,4 @@ impl Measurement {
     pub fn megabytes_per_second(&self) -> f64 {
         self.bytes as f64 / 1e6 / self.elapsed.as_secs_f64().max(1e-9)
     }
-}
-
-/// User plus system CPU time of a process.
-pub fn cpu_time(env: &Env, child: &Child) -> anyhow::Result<Duration> {
-    let stat = PathBuf::from(format!("/proc/{}/stat", child.id().context("the node has exited")?));
-    let text =
-        String::from_utf8(env.disk.read(&stat).context("cannot read CPU time from /proc (Linux only)")?)?;
-    // The parenthesized command name can contain spaces.
-    let (_, fields) = text.rsplit_once(')').context("cannot parse /proc/PID/stat")?;
-    let ticks = fields.split_whitespace().skip(11).take(2).map(str::parse::<u64>);
-    let ticks = ticks.sum::<Result<u64, _>>()?;
-    Ok(TICK * u32::try_from(ticks)?)
 }

@@ -4,7 +4,6 @@
 
 use super::client::{Connection, Response};
 use super::driver::Driver;
-use super::require_empty;
 use super::schedule::Schedule;
 use super::streams::Streams;
 use super::workload::NumberedRequest;
@@ -43,7 +42,10 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Runs the benchmark.
 pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
-    require_empty(&env, &args.dir)?;
+    // Data from an earlier run would distort the results.
+    let is_used = env.disk.list(&args.dir).is_ok_and(|entries| !entries.is_empty());
+    ensure!(!is_used, "{} is not empty; remove it or choose another --dir", args.dir.display());
+
     let cluster = LocalCluster::prepare(&env, &args.dir, 1, args.port).await?;
     let mut cluster = cluster.serve_args(vec!["--drain-timeout=0s".to_owned()]).start()?;
     let steps = measure(&env, &mut cluster, usize::try_from(args.streams)?).await;

@@ -67,7 +67,6 @@ pub struct LocalCluster {
     slots: Vec<u32>,
     serve_args: Vec<String>,
     memory_limit: Option<String>,
-    address_name: Option<&'static str>,
     certificates: Option<DevCertificates>,
     free_ports: FreePorts,
     env: Env,
@@ -109,7 +108,6 @@ impl LocalCluster {
             slots: Vec::new(),
             serve_args: Vec::new(),
             memory_limit: None,
-            address_name: None,
             certificates: None,
             free_ports,
             env: env.clone(),
@@ -121,11 +119,6 @@ impl LocalCluster {
         LocalCluster { slots, ..self }
     }
 
-    /// Runs another `headwater` executable instead of this one.
-    pub fn program(self, program: PathBuf) -> LocalCluster {
-        LocalCluster { program, ..self }
-    }
-
     /// Sets each node's `--memory-limit`, unless the extra flags do.
     pub fn memory_limit(self, limit: String) -> LocalCluster {
         LocalCluster { memory_limit: Some(limit), ..self }
@@ -134,11 +127,6 @@ impl LocalCluster {
     /// Sets extra flags for every node.
     pub fn serve_args(self, serve_args: Vec<String>) -> LocalCluster {
         LocalCluster { serve_args, ..self }
-    }
-
-    /// Makes each node also advertise its client address under `name`.
-    pub fn named_address(self, name: &'static str) -> LocalCluster {
-        LocalCluster { address_name: Some(name), ..self }
     }
 
     /// Uses TLS on all listeners, with certificates that are kept in the cluster's directory.
@@ -271,9 +259,6 @@ impl LocalCluster {
 
         if node.id > 1 {
             command.args(["--join", &self.nodes[0].peer.to_string()]);
-        }
-        if let Some(name) = self.address_name {
-            command.args(["--advertise-named", &format!("{name}={}", node.client_url())]);
         }
         for (flag, file) in self.certificates.iter().flat_map(DevCertificates::flags) {
             command.arg(flag).arg(file);
