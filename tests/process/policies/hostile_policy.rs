@@ -1,9 +1,11 @@
 //! A policy that passes validation and misbehaves later. The node keeps running, the native rule decides, the
 //! fallbacks are counted, and all nodes keep the same state.
 //!
-//! These tests need the stacks of a node's real threads, or block one of them. The simulation has the others.
+//! These tests need the stacks or the CPU time of a node's real threads, or block one of them. The simulation has
+//! the others.
 
 use anyhow::{Context, Result, ensure};
+use futures_util::future::try_join_all;
 use headwater_guest_build::hostile::{Deed, Entry, When, hostile};
 use headwater_harness::{Cluster, eventually, placed_stream, prebuilt, reads_everywhere, run};
 use serde_json::Value;
@@ -122,6 +124,53 @@ fn failed_routing_uses_the_native_rule() {
             ensure!(after > before, "{name}: node 3 counts {after} fallbacks after {before}");
         }
         cluster.settled().await.map(|_| ())
+    });
+}
+
+/// The epoch of each node's session. An eviction ends the session.
+async fn epochs(cluster: &Cluster) -> Result<Vec<u64>> {
+    let nodes = cluster.node(1).admin().nodes().await?;
+    nodes.iter().map(|node| node["epoch"].as_u64().with_context(|| format!("no session: {node}"))).collect()
+}
+
+/// Checks that the policy ran out of fuel on node 3 until it was suspended.
+async fn expect_suspension(cluster: &Cluster, decision: &str) -> Result<()> {
+    for cause in ["fuel", "suspended"] {
+        let series = format!("headwater_policy_fallbacks_total{{decision=\"{decision}\",cause=\"{cause}\"}}");
+        ensure!(cluster.node(3).admin().metric(&series).await? > 0.0, "{series} is 0");
+    }
+    Ok(())
+}
+
+/// The loops must not delay heartbeats for as long as the default failover waits.
+///
+/// Cases: WSM-02.
+#[test]
+fn a_looping_policy_evicts_no_node() {
+    run(async {
+        let cluster = headwater_harness::cluster!().start().await?;
+        let before = epochs(&cluster).await?;
+
+        // Every node runs each placement, and suspends the policy after 16 failures.
+        activate(&cluster, "placing", hostile(Entry::Place, Deed::Loop, When::Provoked)?).await?;
+        let streams: Vec<_> = (0..24).map(|number| format!("/boom/{number}")).collect();
+        let nodes = cluster.nodes().iter().cycle();
+        try_join_all(streams.iter().zip(nodes).map(|(stream, node)| placed_stream(&cluster, node, stream)))
+            .await?;
+        expect_suspension(&cluster, "placement").await?;
+
+        // Routes loop on node 3, in many requests at once. It suspends the policy after at most 100 failures.
+        activate(&cluster, "routing", hostile(Entry::Route, Deed::Loop, When::Provoked)?).await?;
+        let urls: Vec<_> = streams.iter().map(|stream| cluster.url(3, stream)).collect();
+        for _ in 0..8 {
+            try_join_all(urls.iter().map(|url| cluster.client().read_all(url))).await?;
+        }
+        expect_suspension(&cluster, "route").await?;
+
+        cluster.settled().await?;
+        let after = epochs(&cluster).await?;
+        ensure!(after == before, "a node was evicted: epochs {after:?} after {before:?}");
+        Ok(())
     });
 }
 

@@ -61,8 +61,6 @@ fn a_looping_policy_is_suspended() {
     scenario(async |cluster| {
         add_latency(cluster, 3);
         start(cluster, 3).await?;
-        let sessions = |nodes: Vec<Value>| nodes.iter().map(|node| node["epoch"].clone()).collect::<Vec<_>>();
-        let before = sessions(cluster.api(1).nodes().await?);
         let load = cluster.start_load(Shape { pause: Duration::from_millis(50), ..Shape::default() }).await?;
 
         // Request looping placements through all three nodes until the load has made enough progress. Every
@@ -137,7 +135,6 @@ fn a_looping_policy_is_suspended() {
         );
 
         cluster.verify_load(load).await?;
-        ensure!(sessions(cluster.api(1).nodes().await?) == before, "a node was evicted");
         cluster.assert_converged().await;
         Ok(())
     });
