@@ -3,13 +3,13 @@
 //! guests' dependencies.
 
 use anyhow::{Context, Result, ensure};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
-
-/// Tables of the root manifest that a policy's code depends on.
-const ROOT_TABLES: [&str; 2] = ["profile.guest", "workspace.package"];
+use toml::Value;
 
 /// The repository.
 #[derive(Clone, Debug)]
@@ -62,17 +62,23 @@ impl Workspace {
         for folder in [format!("guest/{policy}"), "guest/sdk".to_owned(), "wit".to_owned()] {
             self.files(&self.root.join(&folder), &mut inputs)?;
         }
-        let manifest = fs::read_to_string(self.root.join("Cargo.toml"))?;
-        for table in ROOT_TABLES {
-            let text =
-                table_text(&manifest, table).with_context(|| format!("Cargo.toml has no [{table}]"))?;
-            inputs.insert(format!("Cargo.toml [{table}]"), sha256(text.as_bytes()));
-        }
-        let inherited = inherited_settings(&manifest);
-        if !inherited.is_empty() {
-            inputs.insert("Cargo.toml [profile.release]".to_owned(), sha256(inherited.as_bytes()));
+
+        let manifest: RootManifest = self.read_toml("Cargo.toml")?;
+        for (name, table) in [
+            ("profile.guest", &manifest.profile.guest),
+            ("profile.release", &manifest.profile.inherited()),
+            ("workspace.package", &manifest.workspace.package),
+        ] {
+            if !table.is_empty() {
+                inputs.insert(format!("Cargo.toml [{name}]"), sha256(&serde_json::to_vec(table)?));
+            }
         }
         Ok(inputs)
+    }
+
+    fn read_toml<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        let text = fs::read_to_string(self.root.join(path)).with_context(|| format!("reading {path}"))?;
+        toml::from_str(&text).with_context(|| format!("in {path}"))
     }
 
     fn files(&self, folder: &Path, into: &mut BTreeMap<String, String>) -> Result<()> {
@@ -94,15 +100,13 @@ impl Workspace {
 
     /// Resolved dependencies of a policy with their checksums, from `Cargo.lock`.
     pub fn dependencies(&self, policy: &str) -> Result<BTreeMap<String, String>> {
-        let lock = lock_packages(&fs::read_to_string(self.root.join("Cargo.lock"))?);
+        let lock = self.read_toml::<LockFile>("Cargo.lock")?.package;
         let mut found = BTreeMap::new();
         let mut next = Vec::new();
         // Only the manifests distinguish dev-dependencies. The lock file does not.
         for member in [policy, "sdk"] {
-            let manifest = fs::read_to_string(self.root.join(format!("guest/{member}/Cargo.toml")))?;
-            next.extend(
-                dependency_names(&manifest).into_iter().flat_map(|name| direct_references(&lock, name)),
-            );
+            let manifest: Dependencies = self.read_toml(&format!("guest/{member}/Cargo.toml"))?;
+            next.extend(manifest.names().into_iter().flat_map(|name| direct_references(&lock, name)));
         }
         while let Some(reference) = next.pop() {
             let candidates: Vec<_> = lock.iter().filter(|package| package.is(&reference)).collect();
@@ -123,10 +127,63 @@ pub fn sha256(bytes: &[u8]) -> String {
     Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+/// Sorted, so that its hash does not depend on the order of the keys.
+type Table = BTreeMap<String, Value>;
+
+/// The parts of the root manifest that a policy's code depends on.
+#[derive(Deserialize)]
+struct RootManifest {
+    profile: Profiles,
+    workspace: WorkspaceTable,
+}
+
+#[derive(Deserialize)]
+struct WorkspaceTable {
+    package: Table,
+}
+
+#[derive(Deserialize)]
+struct Profiles {
+    guest: Table,
+    release: Table,
+}
+
+impl Profiles {
+    /// The release profile's settings that the guest profile does not override. `package` is for the host's build.
+    fn inherited(&self) -> Table {
+        let mut settings = self.release.clone();
+        settings.retain(|key, _| key != "package" && !self.guest.contains_key(key));
+        settings
+    }
+}
+
+/// The dependencies of a crate or of one of its targets, except dev-dependencies.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+struct Dependencies {
+    dependencies: Table,
+    build_dependencies: Table,
+    target: BTreeMap<String, Dependencies>,
+}
+
+impl Dependencies {
+    fn names(self) -> Vec<String> {
+        let own = self.dependencies.into_keys().chain(self.build_dependencies.into_keys());
+        own.chain(self.target.into_values().flat_map(Dependencies::names)).collect()
+    }
+}
+
+#[derive(Deserialize)]
+struct LockFile {
+    package: Vec<Package>,
+}
+
+#[derive(Deserialize)]
 struct Package {
     name: String,
     version: String,
     checksum: Option<String>,
+    #[serde(default)]
     dependencies: Vec<String>,
 }
 
@@ -146,84 +203,23 @@ fn direct_references(lock: &[Package], name: String) -> Vec<String> {
     if versioned.is_empty() { vec![name] } else { versioned }
 }
 
-fn lock_packages(lock: &str) -> Vec<Package> {
-    let quoted = |line: &str| line.split('"').nth(1).map(str::to_owned);
-    let field = |block: &str, key: &str| {
-        block.lines().find(|line| line.starts_with(&format!("{key} = "))).and_then(quoted)
-    };
-    lock.split("[[package]]")
-        .skip(1)
-        .filter_map(|block| {
-            Some(Package {
-                name: field(block, "name")?,
-                version: field(block, "version")?,
-                checksum: field(block, "checksum"),
-                dependencies: block
-                    .lines()
-                    .filter(|line| line.starts_with(" \""))
-                    .filter_map(quoted)
-                    .collect(),
-            })
-        })
-        .collect()
-}
-
-/// The lines of a table, without comments and blank lines.
-fn table_text(manifest: &str, table: &str) -> Option<String> {
-    let mut lines = manifest.lines().skip_while(|line| line.trim() != format!("[{table}]"));
-    lines.next()?;
-    Some(
-        lines
-            .take_while(|line| !line.starts_with('['))
-            .map(|line| line.split('#').next().unwrap_or_default().trim())
-            .filter(|line| !line.is_empty())
-            .fold(String::new(), |text, line| text + line + "\n"),
-    )
-}
-
-/// The release profile's settings that the guest profile does not override.
-fn inherited_settings(manifest: &str) -> String {
-    fn key(line: &str) -> Option<&str> {
-        line.split([' ', '=']).next()
-    }
-    let [release, guest] =
-        ["profile.release", "profile.guest"].map(|name| table_text(manifest, name).unwrap_or_default());
-    release.split_inclusive('\n').filter(|line| !guest.lines().any(|own| key(own) == key(line))).collect()
-}
-
-/// The names of all dependencies except dev-dependencies.
-fn dependency_names(manifest: &str) -> Vec<String> {
-    let mut names = Vec::new();
-    let mut inside = false;
-    for line in manifest.lines() {
-        if line.starts_with('[') {
-            inside = line.trim_end().ends_with("dependencies]") && !line.contains("dev-dependencies");
-        } else if inside
-            && let Some(name) = line.split(['.', ' ', '=']).next().filter(|name| !name.is_empty())
-        {
-            names.push(name.to_owned());
-        }
-    }
-    names
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn parses_tables_and_dependencies() {
+    fn dev_dependencies_are_left_out() {
         let manifest = "[a]\nx = 1 # why\n\n[dependencies]\none.workspace = true\ntwo = \"2\"\n\
                         [target.'cfg(x)'.dependencies]\nthree = {}\n[dev-dependencies]\nfour = \"4\"\n";
-        assert_eq!(table_text(manifest, "a").as_deref(), Some("x = 1\n"));
-        assert_eq!(table_text(manifest, "b"), None);
-        assert_eq!(dependency_names(manifest), ["one", "two", "three"]);
+        let dependencies: Dependencies = toml::from_str(manifest).expect("a manifest");
+        assert_eq!(dependencies.names(), ["one", "two", "three"]);
     }
 
     #[test]
     fn only_inherited_release_settings_are_inputs() {
-        let manifest = "[profile.release]\nlto = false\ndebug = 1\n[profile.guest]\nlto = true\n";
-        assert_eq!(inherited_settings(manifest), "debug = 1\n");
+        let profiles = "[release]\nlto = false\ndebug = 1\npackage.a.debug = 0\n[guest]\nlto = true\n";
+        let profiles: Profiles = toml::from_str(profiles).expect("profiles");
+        assert_eq!(Vec::from_iter(profiles.inherited().into_keys()), ["debug"]);
     }
 
     #[test]

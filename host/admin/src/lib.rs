@@ -28,7 +28,7 @@ mod state;
 mod wal_stores;
 
 pub use body::Body;
-pub use diagnosis::{Diagnosis, DiagnosisSources, Notices, TemporaryData, shell_word};
+pub use diagnosis::{Diagnosis, DiagnosisSources, Notices, TemporaryData};
 pub use listener::{Admin, Settings};
 pub use problem::Problem;
 pub use resources::policies::check_policy_name;

@@ -1,4 +1,4 @@
-//! Parsers for durations, sizes, labels and addresses in flags and admin requests. Errors are user-facing messages.
+//! Parses and formats the values of flags and admin requests. Errors are user-facing messages.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -55,7 +55,7 @@ pub fn show_duration(duration: Duration) -> String {
 }
 
 /// Parses a size such as `4096`, `10GB` (decimal) or `1.5GiB` (binary), rounded down to whole bytes. The unit's
-/// case is ignored.
+/// case is ignored. Unlike `bytesize`, it rejects the ambiguous `10M` and `1.000`, and an overflow.
 pub fn size(text: &str) -> Result<u64, String> {
     let text = text.trim();
     let invalid = |cause: &str| {
@@ -89,6 +89,12 @@ fn size_unit(unit: &str) -> Result<u128, String> {
         Some(("", _)) => Err(format!("`{unit}` is ambiguous, use `{upper}B` or `{upper}iB`")),
         _ => Err(format!("unknown unit `{unit}`")),
     }
+}
+
+/// Quotes an argument if necessary, for a command that is meant to be pasted into a POSIX shell.
+pub fn shell_word(text: &str) -> String {
+    let quoter = shlex::Quoter::new().allow_nul(true);
+    quoter.quote(text).expect("only a forbidden NUL is an error").into_owned()
 }
 
 /// Parses a label, `key=value`.
@@ -281,6 +287,14 @@ mod tests {
         for text in ["", "KiB", "5XB", "-1", "1.000", "1,5MiB", "1.2.3MB", "1e3", "99999999999TiB"] {
             assert!(size(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn shell_words() {
+        for text in ["./rules-1.wasm", "builtin:rules"] {
+            assert_eq!(shell_word(text), text);
+        }
+        assert_eq!(shell_word("my $HOME"), "'my $HOME'");
     }
 
     #[test]

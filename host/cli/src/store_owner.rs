@@ -4,7 +4,8 @@
 //! through its group.
 
 use crate::nesting::directory_of;
-use crate::output::format::{sanitize, shell_word};
+use crate::output::format::sanitize;
+use headwater_node_api::values::shell_word;
 use headwater_store::layout;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! The format of `POST {root}/__ds/appends`: a JSON object for each entry, and a line of JSON for each result.
 
 use crate::headers::{DEFAULT_CONTENT_TYPE, names};
-use crate::json::strip_bom;
+use crate::json::{is_utf16, strip_bom};
 use crate::limits::MAX_BATCH_ENTRIES;
 use crate::name::RESERVED_SEGMENT;
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -56,9 +56,9 @@ pub enum BadBatch {
     /// Over the limit.
     #[error("the batch has more than {MAX_BATCH_ENTRIES} entries; nothing was stored, so split it")]
     TooManyEntries,
-    /// It is text in the given encoding.
-    #[error("the batch is encoded as {0}, and nothing was stored; send it as UTF-8")]
-    Encoding(&'static str),
+    /// It is not UTF-8, according to its byte order mark.
+    #[error("the batch is encoded as UTF-16, and nothing was stored; send it as UTF-8")]
+    Encoding,
     /// An entry is malformed.
     #[error("the entry on line {line} (index {index}) is invalid, and nothing was stored: {cause}")]
     Entry {
@@ -73,8 +73,8 @@ pub enum BadBatch {
 
 /// Parses a batch. `root` ends with a slash.
 pub fn parse(root: &str, body: &[u8]) -> Result<Vec<Entry>, BadBatch> {
-    if let Some(encoding) = wide_encoding(body) {
-        return Err(BadBatch::Encoding(encoding));
+    if is_utf16(body) {
+        return Err(BadBatch::Encoding);
     }
 
     let body = strip_bom(body);
@@ -98,18 +98,6 @@ pub fn parse(root: &str, body: &[u8]) -> Result<Vec<Entry>, BadBatch> {
         entries.push(fields.into_entry(root, &canonical_root).map_err(invalid)?);
     }
     if entries.is_empty() { Err(BadBatch::Empty) } else { Ok(entries) }
-}
-
-/// Recognizes UTF-16 and UTF-32 by a byte order mark, or by the zeros around the first character, which is ASCII.
-fn wide_encoding(body: &[u8]) -> Option<&'static str> {
-    match body {
-        [0xff, 0xfe, 0, 0, ..]
-        | [0, 0, 0xfe, 0xff, ..]
-        | [0, 0, 0, 1..=0x7f, ..]
-        | [1..=0x7f, 0, 0, 0, ..] => Some("UTF-32"),
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] | [1..=0x7f, 0, ..] => Some("UTF-16"),
-        _ => None,
-    }
 }
 
 fn line_at(body: &[u8], offset: usize) -> usize {
@@ -322,17 +310,13 @@ mod tests {
     }
 
     #[test]
-    fn an_error_names_a_wide_encoding() {
-        for text in ["{\"stream\":\"a\"}", "\u{feff}{\"stream\":\"a\"}", "\r\n{}"] {
-            let code_points = || text.chars().map(u32::from);
-            for (body, encoding) in [
-                (Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes)), "UTF-16"),
-                (Vec::from_iter(text.encode_utf16().flat_map(u16::to_be_bytes)), "UTF-16"),
-                (Vec::from_iter(code_points().flat_map(u32::to_le_bytes)), "UTF-32"),
-                (Vec::from_iter(code_points().flat_map(u32::to_be_bytes)), "UTF-32"),
-            ] {
-                assert_eq!(parse("/", &body), Err(BadBatch::Encoding(encoding)), "{body:?}");
-            }
+    fn utf16_is_refused() {
+        for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+            let body = Vec::from_iter("\u{feff}{\"stream\":\"a\"}".encode_utf16().flat_map(to_bytes));
+            assert_eq!(parse("/", &body), Err(BadBatch::Encoding));
+
+            let without_mark = &body[2..];
+            assert!(matches!(parse("/", without_mark), Err(BadBatch::Entry { .. })));
         }
     }
 

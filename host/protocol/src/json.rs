@@ -8,6 +8,7 @@ use crate::InvalidBody;
 use crate::limits::MAX_DEPTH;
 use crate::messages::{SAME_APPEND, Scan};
 use bytes::Bytes;
+use encoding_rs::{Encoding, UTF_8};
 use serde::Deserializer;
 use serde::de::{SeqAccess, Visitor};
 use serde_json::value::RawValue;
@@ -43,6 +44,11 @@ pub fn split(body: &[u8], empty: EmptyArray) -> Result<Bytes, InvalidBody> {
 /// Removes a leading UTF-8 byte order mark, which some editors write and JSON parsers reject.
 pub fn strip_bom(text: &[u8]) -> &[u8] {
     text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
+}
+
+/// Whether a text starts with a byte order mark of UTF-16.
+pub fn is_utf16(text: &[u8]) -> bool {
+    Encoding::for_bom(text).is_some_and(|(encoding, _)| encoding != UTF_8)
 }
 
 /// Messages in their stored form. Each is written as soon as it is parsed, because an array may have

@@ -1,6 +1,7 @@
 //! Normalizes the text files, switches and store locations that users supply.
 
 use anyhow::{Context, Result, anyhow, ensure};
+use encoding_rs::UTF_8;
 use headwater_env::Env;
 use headwater_metadata::decision::{Config, MAX_CONFIG};
 use headwater_policy::shipped;
@@ -11,21 +12,14 @@ use url::Url;
 /// Reads a text file, without its byte order mark.
 pub fn read_text(env: &Env, file: &Path) -> Result<String> {
     let bytes = env.disk.read(file).with_context(|| format!("cannot read {}", file.display()))?;
-    Ok(decode(file, bytes)?.trim_start_matches('\u{feff}').to_owned())
+    decode(file, &bytes)
 }
 
-/// Decodes the contents of a file: UTF-8, keeping a byte order mark, or UTF-16 as written by Windows PowerShell.
-pub(crate) fn decode(file: &Path, bytes: Vec<u8>) -> Result<String> {
-    let text = match bytes.as_chunks() {
-        ([[0xff, 0xfe], units @ ..], []) => utf16(units, u16::from_le_bytes),
-        ([[0xfe, 0xff], units @ ..], []) => utf16(units, u16::from_be_bytes),
-        _ => String::from_utf8(bytes).map_err(Into::into),
-    };
-    text.with_context(|| format!("{} is not text; save it as UTF-8", file.display()))
-}
-
-fn utf16(units: &[[u8; 2]], decode: fn([u8; 2]) -> u16) -> Result<String> {
-    Ok(char::decode_utf16(units.iter().copied().map(decode)).collect::<Result<_, _>>()?)
+/// Decodes UTF-8, or the encoding that a byte order mark names. Windows PowerShell writes UTF-16.
+pub(crate) fn decode(file: &Path, bytes: &[u8]) -> Result<String> {
+    let (text, _, is_malformed) = UTF_8.decode(bytes);
+    ensure!(!is_malformed, "{} is not text; save it as UTF-8", file.display());
+    Ok(text.into_owned())
 }
 
 /// Reads a component. The path `builtin` selects the default policy, and `builtin:NAME` a shipped one.
@@ -147,6 +141,12 @@ mod tests {
             env.disk.write_atomic(file, bytes).unwrap();
             assert_eq!(read_text(&env, file).unwrap(), "a\n");
             assert_eq!(crate::secret::read(&env, file).unwrap(), secret);
+        }
+
+        for bytes in [&b"caf\xe9"[..], b"\xff\xfea"] {
+            env.disk.write_atomic(file, bytes).unwrap();
+            assert!(read_text(&env, file).unwrap_err().to_string().contains("save it as UTF-8"));
+            assert!(crate::secret::read(&env, file).is_err());
         }
     }
 }

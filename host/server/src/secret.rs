@@ -7,10 +7,15 @@ use std::path::{Path, PathBuf};
 /// A shorter value is not hidden from output that is meant to show it.
 const MIN_HIDDEN_LENGTH: usize = 16;
 
-/// The text of a file without the white space around it. Keeps a byte order mark: see
+/// The text of a file without the white space around it. Keeps a UTF-8 byte order mark: see
 /// [`headwater_node_transport::equivalent_secret`].
 pub fn read(env: &Env, file: &Path) -> Result<String> {
-    match crate::input::decode(file, read_bytes(env, file)?)?.trim() {
+    let text = match String::from_utf8(read_bytes(env, file)?) {
+        Ok(text) => text,
+        Err(error) => crate::input::decode(file, error.as_bytes())?,
+    };
+
+    match text.trim() {
         "" => bail!("{} is empty", file.display()),
         secret => Ok(secret.to_owned()),
     }

@@ -1,6 +1,7 @@
 //! Reads certificates and keys from PEM files. Errors never quote a file, which may hold a key.
 
 use anyhow::{Context, Result, anyhow, ensure};
+use encoding_rs::UTF_8;
 use headwater_env::Env;
 use std::path::{Path, PathBuf};
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
@@ -17,12 +18,11 @@ impl PemFile {
     /// Reads a file. Blocks.
     pub fn read(env: &Env, path: &Path) -> Result<PemFile> {
         let bytes = env.disk.read(path).with_context(|| format!("cannot read {}", path.display()))?;
-        // PEM is ASCII, so this also removes byte order marks and decodes UTF-16.
-        let ascii: String =
-            bytes.into_iter().filter(|byte| (1..0x80).contains(byte)).map(char::from).collect();
+        let (text, ..) = UTF_8.decode(&bytes);
+
         // The parser would skip a section that is indented or that `cat` joined to the previous line.
-        let ascii = ascii.replace("-----BEGIN ", "\n-----BEGIN ");
-        let text = ascii.lines().map(str::trim).collect::<Vec<_>>().join("\n");
+        let text = text.replace("-----BEGIN ", "\n-----BEGIN ");
+        let text = text.lines().map(str::trim).collect::<Vec<_>>().join("\n");
         Ok(PemFile { path: path.to_owned(), text })
     }
 

@@ -32,4 +32,3 @@ pub use notices::{Notices, TemporaryData};
 pub use observe::{Diagnosis, DiagnosisSources};
 pub use survey::{is_stale, survey};
 pub use tenant_rules::failing_subscriptions;
-pub use text::shell_word;

@@ -46,14 +46,6 @@ pub fn roughly(duration: Duration) -> String {
     }
 }
 
-/// Quotes an argument if necessary, for a remedy that is meant to be pasted into a shell.
-pub fn shell_word(text: &str) -> String {
-    match text.chars().all(|it| it.is_ascii_alphanumeric() || "=-_./:".contains(it)) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,5 +1,6 @@
 //! Formats single values for the terminal.
 
+use bytesize::ByteSize;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -23,12 +24,6 @@ pub fn escape(text: &str) -> String {
         }
     }
     escaped
-}
-
-/// Quotes an argument for a POSIX shell, if needed.
-pub fn shell_word(text: &str) -> String {
-    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 /// Formats a value as it is spelled in the API. Null and empty collections become `-`.
@@ -58,15 +53,7 @@ pub fn plural(count: u64, noun: &str) -> String {
 
 /// Formats a size in binary units: `512 B`, `1.5 MiB`.
 pub fn byte_size(count: u64) -> String {
-    let mut formatted = count as f64;
-    let mut unit = "B";
-    for larger in ["KiB", "MiB", "GiB", "TiB"] {
-        if formatted < 1024.0 {
-            break;
-        }
-        (formatted, unit) = (formatted / 1024.0, larger);
-    }
-    if unit == "B" { format!("{count} B") } else { format!("{formatted:.1} {unit}") }
+    ByteSize(count).to_string()
 }
 
 #[cfg(test)]
@@ -76,13 +63,7 @@ mod tests {
     #[test]
     fn formats_byte_sizes() {
         let formatted = [0, 1023, 1536, 3 << 20, 5 << 40, 5 << 50].map(byte_size);
-        assert_eq!(formatted, ["0 B", "1023 B", "1.5 KiB", "3.0 MiB", "5.0 TiB", "5120.0 TiB"]);
-    }
-
-    #[test]
-    fn quotes_shell_words() {
-        assert_eq!(shell_word("./rules-1.wasm"), "./rules-1.wasm");
-        assert_eq!(shell_word("it's $HOME"), r"'it'\''s $HOME'");
+        assert_eq!(formatted, ["0 B", "1023 B", "1.5 KiB", "3.0 MiB", "5.0 TiB", "5.0 PiB"]);
     }
 
     #[test]

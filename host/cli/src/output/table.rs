@@ -1,5 +1,7 @@
 //! Plain-text tables.
 
+use std::fmt::Display;
+
 /// A longer cell shifts only its own row. Otherwise one stream's name could make every row wrap.
 const MAX_WIDTH: usize = 80;
 
@@ -15,21 +17,14 @@ pub fn render(heading: &[&str], rows: &[Vec<String>]) -> String {
         }
     }
 
-    let mut text = String::new();
-    let mut line = |cells: &mut dyn Iterator<Item = &str>| {
-        let mut out = String::new();
-        for (width, cell) in widths.iter().zip(cells) {
-            out.push_str(cell);
-            out.extend(std::iter::repeat_n(' ', width.saturating_sub(cell.chars().count()) + 2));
-        }
-        text.push_str(out.trim_end());
-        text.push('\n');
-    };
-    line(&mut heading.iter().copied());
-    for row in rows {
-        line(&mut row.iter().map(String::as_str));
-    }
+    let mut text = render_row(heading, &widths);
+    text.extend(rows.iter().map(|row| render_row(row, &widths)));
     text
+}
+
+fn render_row(cells: &[impl Display], widths: &[usize]) -> String {
+    let line = String::from_iter(cells.iter().zip(widths).map(|(cell, &width)| format!("{cell:width$}  ")));
+    format!("{}\n", line.trim_end())
 }
 
 #[cfg(test)]

@@ -1,13 +1,14 @@
 //! `headwater policy pull`.
 
 use crate::client::{AdminClient, decode};
-use crate::output::format::{cell, sanitize, shell_word, short_digest};
+use crate::output::format::{cell, sanitize, short_digest};
 use crate::output::{out, print_json};
 use crate::paths;
 use anyhow::{Context, Result, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use headwater_env::Env;
 use headwater_node_api::policies::{FailureMode, PolicyComponent, PolicyList};
+use headwater_node_api::values::shell_word;
 use headwater_policy::{CheckError, all_is_metered};
 use serde_json::json;
 use std::io::ErrorKind;

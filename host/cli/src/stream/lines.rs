@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use headwater_env::Env;
-use headwater_node_protocol::json::strip_bom;
+use headwater_node_protocol::json::{is_utf16, strip_bom};
 use headwater_node_protocol::limits::MAX_BODY;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
@@ -70,7 +70,7 @@ impl<R: AsyncRead + Unpin> Lines<R> {
 
 /// JSON input without its byte order mark.
 pub fn json_text(input: &[u8]) -> Result<&[u8]> {
-    ensure!(!matches!(input, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]), "the input is UTF-16; save it as UTF-8");
+    ensure!(!is_utf16(input), "the input is UTF-16; save it as UTF-8");
     Ok(strip_bom(input))
 }
 

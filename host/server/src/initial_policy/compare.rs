@@ -5,7 +5,7 @@ use crate::policy_source::Kind;
 use headwater_env::Env;
 use headwater_metadata::View;
 use headwater_metadata::decision::OnFailure;
-use headwater_node_admin::shell_word;
+use headwater_node_api::values::shell_word;
 use headwater_policy::{CheckError, all_is_metered, digest_of};
 use std::path::Path;
 

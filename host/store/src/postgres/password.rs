@@ -1,6 +1,7 @@
 //! Finds the password for a new connection. A file is read each time, so that the password can be rotated.
 
 use super::settings::{Endpoint, Settings};
+use encoding_rs::UTF_8;
 use headwater_env::Disk;
 use std::path::PathBuf;
 
@@ -42,7 +43,7 @@ pub(super) fn read(
 }
 
 pub(super) fn decode(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}').to_owned()
+    UTF_8.decode(bytes).0.into_owned()
 }
 
 /// The password of the first `host:port:database:user:password` line that matches.

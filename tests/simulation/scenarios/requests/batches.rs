@@ -195,7 +195,7 @@ fn a_refused_batch_stores_nothing() {
         request.header("content-encoding", "gzip").send().await?.expect(415)?;
         client.get(url(1, "/t/__ds/appends")).send().await?.expect(405)?;
 
-        let utf16 = Vec::from_iter(valid.to_string().encode_utf16().flat_map(u16::to_le_bytes));
+        let utf16 = Vec::from_iter(format!("\u{feff}{valid}").encode_utf16().flat_map(u16::to_le_bytes));
         let response = client.post(url(1, "/t/__ds/appends")).body(utf16).send().await?.expect(400)?;
         ensure!(response.text().contains("UTF-16"), "{}", response.describe());
 

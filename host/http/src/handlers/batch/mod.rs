@@ -139,9 +139,7 @@ fn parse(root: &str, body: &[u8]) -> Result<Vec<Entry>, Problem> {
         BadBatch::TooManyEntries => {
             Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", error.to_string())
         }
-        BadBatch::Empty | BadBatch::Encoding(_) | BadBatch::Entry { .. } => {
-            Problem::bad("invalid-batch", error)
-        }
+        BadBatch::Empty | BadBatch::Encoding | BadBatch::Entry { .. } => Problem::bad("invalid-batch", error),
     })
 }
 
