@@ -24,7 +24,7 @@ impl Placement for TestPlacement {
         let chosen = if self.last { request.candidates.last() } else { request.candidates.first() };
         chosen.map_or(Verdict::NoPreference("".into()), |candidate| Verdict::Node(candidate.id, "".into()))
     }
-    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
+    headwater_metadata::plain_placement!();
     fn engine(&self) -> Digest {
         Digest([self.engine; 32])
     }

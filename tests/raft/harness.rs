@@ -29,7 +29,7 @@ impl Placement for NativePlacement {
     fn decide(&self, _: &PlaceRequest<'_>) -> Verdict {
         Verdict::NoPreference("".into())
     }
-    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
+    headwater_metadata::plain_placement!();
     fn engine(&self) -> Digest {
         Digest([1; 32])
     }
@@ -143,6 +143,7 @@ pub async fn start_bare(
     }
     let listen = format!("0.0.0.0:{}", setup.port).parse().unwrap();
     let mut settings = Settings::new(listen);
+    settings.has_archive = false;
     settings.advertise = Some(format!("{name}:{}", setup.port));
     settings.join = setup.join.clone();
     (setup.change)(&mut settings);
@@ -171,6 +172,7 @@ pub async fn start(world: &World, name: &str, setup: &Setup) -> Node {
     let session = Session { node: node_id(name), epoch: Epoch(epoch) };
     let nonce = u128::from(epoch) << 64 | u128::from(session.node.0);
     let mut settings = Settings::new("0.0.0.0:0".parse().unwrap());
+    settings.has_archive = false;
     (setup.change)(&mut settings);
     let engine = (setup.placement)().engine();
     let info =

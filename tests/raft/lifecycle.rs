@@ -326,7 +326,7 @@ impl Placement for Panicking {
     fn decide(&self, _: &PlaceRequest<'_>) -> Verdict {
         panic!("a bug in placement")
     }
-    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
+    headwater_metadata::plain_placement!();
     fn engine(&self) -> Digest {
         Digest([1; 32])
     }

@@ -23,7 +23,7 @@ impl Placement for BlockingPlacement {
         let _compiled = self.changed.wait_while(compiled, |compiled| !*compiled).unwrap();
         Verdict::NoPreference("".into())
     }
-    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
+    headwater_metadata::plain_placement!();
     fn engine(&self) -> Digest {
         Digest([1; 32])
     }
@@ -52,6 +52,7 @@ async fn member(root: &Path, id: u64, cluster: Option<ClusterId>, join: Vec<Stri
         None => drop(dir.found().unwrap()),
     }
     let mut settings = Settings::new("127.0.0.1:0".parse().unwrap());
+    settings.has_archive = false;
     settings.join = join;
     settings.snapshot_every = 60;
     settings.keep_entries = 10;

@@ -27,8 +27,7 @@ pub async fn propose(state: &AdminState, command: Command) -> Result<Outcome, Pr
             | Command::RollBackPolicy { .. }
             | Command::CancelTransfer { .. }
             | Command::SetAutoRebalance(headwater_metadata::AutoRebalance { enabled: false, .. })
-            | Command::ActivatePolicy { policy: Digest::BUILTIN, .. }
-    );
+    ) || command.as_activate() == Some(Digest::BUILTIN);
     crate::quorum::require(state)?;
     let result = state.metadata.propose(command).await;
     // A rejection waits too: it may be the response to a retry.

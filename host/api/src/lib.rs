@@ -4,7 +4,7 @@
 //!
 //! - Requests reject unknown fields, so that a typo is an error, and omit unset ones.
 //! - Responses accept unknown fields and enum values, so that a client can talk to a newer node. A new response
-//!   field must be an `Option` or have `#[serde(default)]`, so that it can also talk to an older one.
+//!   field must be an `Option` or have `#[serde(default)]`, so that it can also talk to the previous release.
 //! - Query types convert from and to a query string (without the `?`) with `FromStr` and `Display`.
 
 pub mod access;

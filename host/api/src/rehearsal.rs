@@ -44,8 +44,7 @@ pub struct RehearsalStep {
     pub streams: SampleCursor,
     /// In the sample of requests.
     pub requests: SampleCursor,
-    /// Whether an earlier step has warned about requests. The text then starts with an extra zero, which a node of an
-    /// earlier release ignores.
+    /// Whether an earlier step has warned about requests. The text then starts with an extra zero.
     pub has_warned: bool,
 }
 
@@ -195,7 +194,6 @@ impl Rehearsal {
             earlier.retain(|text| !texts.contains(text));
             texts.extend(earlier);
         }
-        // A step on a node of an earlier release has none, and the counts of the others would seem complete.
         self.difference = previous.difference.zip(self.difference.take()).map(|(mut earlier, latest)| {
             earlier.merge(latest);
             earlier

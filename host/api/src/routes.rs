@@ -61,7 +61,7 @@ pub struct RouteDecision {
     pub reason: Option<String>,
     /// How often a node decided so. A forwarded request is routed on two nodes.
     pub count: u64,
-    /// The time since the last. Null if only nodes of an older release saw it, in the last hour.
+    /// The time since the last.
     pub age_seconds: Option<u64>,
     /// Whether the last was made since the active policy was activated.
     pub current: bool,
@@ -85,9 +85,9 @@ string_enum! {
         Serve = "serve",
         /// It was forwarded to another node.
         Forward = "forward",
-        /// It was redirected. A node of release 0.1.6 also says so if it forwarded it instead.
+        /// It was redirected.
         Redirect = "redirect",
-        /// It was not rejected. A node of an older release records nothing more.
+        /// Not reported any more.
         Admit = "admit",
     }
 }
@@ -144,7 +144,7 @@ pub fn describe_operation(operation: &str) -> String {
     }
 }
 
-/// Such as `40 minutes ago`. An older release only tells that a request is recent.
+/// Such as `40 minutes ago`. A request of unknown age is recent.
 pub fn last_seen(age_seconds: Option<u64>) -> String {
     match age_seconds {
         Some(seconds) => format!("{} ago", rough_duration(seconds)),

@@ -95,7 +95,7 @@ pub struct ShadowClass {
 pub struct ShadowStart {
     /// Node id.
     pub node: u64,
-    /// The time since then. Null if the node has reported no classes, as in an older release.
+    /// The time since then. Null if the request for the node's classes failed.
     pub age_seconds: Option<u64>,
 }
 

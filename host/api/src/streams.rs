@@ -34,9 +34,7 @@ pub struct Stream {
     pub end: u64,
     /// Retained bytes, as usage and quotas count them: without the appends of the last seconds, and without the
     /// data that a fork inherits.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(required, value_type = u64)]
-    pub bytes: Option<u64>,
+    pub bytes: u64,
     /// End position of the acknowledged data, or null if the owner is unreachable. Only present in the
     /// response to a GET of one stream.
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
@@ -72,13 +70,6 @@ pub struct Stream {
     /// The ended session whose WAL must be replayed before the stream can be opened.
     #[schema(required)]
     pub waits_for: Option<String>,
-}
-
-impl Stream {
-    /// Its retained bytes. Older nodes report only the committed range.
-    pub fn size(&self) -> u64 {
-        self.bytes.unwrap_or(self.end.saturating_sub(self.start))
-    }
 }
 
 string_enum! {

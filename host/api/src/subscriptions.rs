@@ -37,9 +37,7 @@ pub struct Subscription {
     #[schema(required)]
     pub wake: Option<WakeProgress>,
     /// The data that its worker has not acknowledged.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(required, value_type = Backlog)]
-    pub backlog: Option<Backlog>,
+    pub backlog: Backlog,
     /// The last failed delivery or expired wake, even if later ones succeeded. Only the node that saw it knows it,
     /// until that node restarts. Null below cluster version 18.
     #[schema(required)]

@@ -24,14 +24,9 @@ const POLL_RETRY_DELAY: Duration = Duration::from_secs(1);
 pub struct Archiver(Arc<Writer>);
 
 impl Archiver {
-    /// Callers of [`Metadata::archive`] wait for [`Archiver::run`] from this call on.
+    /// Callers of [`Metadata::archive`] wait for [`Archiver::run`].
     pub fn new(archive: Archive, metadata: Metadata) -> Archiver {
-        let writer = Writer::new(archive.clone(), metadata);
-        writer.source.confirm_with(move |index| {
-            let archive = archive.clone();
-            Box::pin(async move { archive.confirm(index).await.map_err(|error| error.to_string()) })
-        });
-        Archiver(Arc::new(writer))
+        Archiver(Arc::new(Writer::new(archive, metadata)))
     }
 
     /// Resolves if a database lacks something on which the next segment would build, and names that.

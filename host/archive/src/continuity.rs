@@ -2,13 +2,13 @@
 //!
 //! A promoted replica may lack the previous segment, the data objects that the new entries refer to, or the claim of
 //! a new generation. A segment on top of that would make a restore fail, or justify deleting the only other copy of
-//! the data. The caller writes through a store that it has pinned before these checks.
+//! the data. The caller must pin the archive before these checks.
 
 use crate::objects::LOG;
 use crate::segment::{Head, Segment};
 use crate::writer::Writer;
 use crate::{ArchiveError, current_cluster};
-use headwater_metadata::{Command, CreateStream, Entry, ObjectKey, StreamRun, View};
+use headwater_metadata::{Command, Entry, ObjectKey, View};
 use headwater_store::layout;
 use std::collections::BTreeSet;
 
@@ -63,36 +63,8 @@ fn new_objects(segment: &Segment) -> BTreeSet<ObjectKey> {
     let mut objects = BTreeSet::new();
     for (_, entry) in &segment.entries {
         if let Entry::Batch(batch) = &**entry {
-            objects.extend(batch.commands.iter().flat_map(objects_of));
+            objects.extend(batch.commands.iter().flat_map(Command::linked_objects));
         }
     }
     objects
-}
-
-fn objects_of(command: &Command) -> Vec<ObjectKey> {
-    match command {
-        Command::Commit { runs, .. } | Command::CommitLayered { runs, .. } => {
-            runs.iter().flat_map(objects_of_run).collect()
-        }
-        Command::RecoverSession { streams, .. } | Command::RecoverWithReasons { streams, .. } => {
-            streams.iter().flat_map(|stream| objects_of_run(&stream.run)).collect()
-        }
-        Command::CreateStream(create)
-        | Command::CreatePlaced(create)
-        | Command::CreateWithClosing { create, .. }
-        | Command::CreateOpened { create, .. } => Vec::from_iter(object_of_body(create)),
-        Command::Replace { run, .. } => vec![run.object],
-        Command::Merge { runs } => runs.iter().map(|(_, _, run)| run.object).collect(),
-        Command::Relocate { moved } => moved.iter().map(|moved| moved.to.object()).collect(),
-        _ => Vec::new(),
-    }
-}
-
-fn objects_of_run(run: &StreamRun) -> impl Iterator<Item = ObjectKey> + use<> {
-    let checkpoint = run.checkpoint.map(|checkpoint| checkpoint.object);
-    run.run.map(|run| run.object).into_iter().chain(checkpoint)
-}
-
-fn object_of_body(create: &CreateStream) -> Option<ObjectKey> {
-    create.body.map(|run| run.object)
 }

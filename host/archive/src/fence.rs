@@ -3,7 +3,8 @@
 //! The seal provides safety. The marker makes surviving nodes exit, which also keeps a busy writer from
 //! outrunning the seal.
 
-use crate::objects::{LOG, Written};
+use crate::objects::LOG;
+use crate::pinned::{PinnedArchive, Written};
 use crate::segment::Segment;
 use crate::{Archive, ArchiveError};
 use bytes::Bytes;
@@ -18,7 +19,7 @@ pub(crate) const MARKER: &str = "superseded";
 const MARKER_TEXT: &[u8] = b"headwater restore has replaced this cluster.\n";
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-impl Archive {
+impl PinnedArchive {
     /// Tells the cluster's nodes to exit. Idempotent.
     pub async fn supersede(&self) -> Result<(), StoreError> {
         self.store.create_object(&self.path(MARKER), Bytes::from_static(MARKER_TEXT)).await.map(drop)
@@ -68,7 +69,9 @@ impl Archive {
         keys.retain(|key| !fences.contains(key));
         Ok(self.store.delete_objects(&keys).await?)
     }
+}
 
+impl Archive {
     /// Whether a restore has started to replace this archive's cluster.
     pub async fn is_superseded(&self) -> Result<bool, StoreError> {
         Ok(self.store.read_object(&self.path(MARKER)).await?.is_some_and(|text| text == MARKER_TEXT))

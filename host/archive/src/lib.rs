@@ -1,7 +1,7 @@
 //! The metadata archive: snapshots and committed log entries in the shared store, from which a cluster can be
 //! restored. The contract is in `docs/design/archive.md`.
 //!
-//! - `segment`, `objects`: the format and the keys
+//! - `segment`, `objects`, `pinned`: the format, reading and writing
 //! - `parts`: snapshots of any size, which backups use too
 //! - `generations`: which archive is the latest
 //! - `archiver`, `writer`, `prune`, `audit`, `scrub`: a node's background work
@@ -18,6 +18,7 @@ mod fence;
 mod generations;
 mod objects;
 pub mod parts;
+mod pinned;
 mod prune;
 mod recent;
 mod replay;
@@ -33,6 +34,7 @@ pub use audit::LostObject;
 pub use error::ArchiveError;
 pub use generations::latest_generation;
 pub use objects::Archive;
+pub use pinned::PinnedArchive;
 pub use recent::{Extended, WalPlace, log_recent};
 pub use replay::{Loaded, load};
 pub use scrub::Scrub;

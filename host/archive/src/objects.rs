@@ -1,4 +1,4 @@
-//! Reads and writes the objects of one generation's archive.
+//! Reads the objects of one generation's archive.
 
 use crate::segment::{Head, Segment};
 use crate::{ArchiveError, parts};
@@ -51,23 +51,12 @@ impl Archive {
         &self.store
     }
 
-    /// The same archive through another handle to its store, usually a [pinned](Store::pinned) one.
-    pub(crate) fn through(&self, store: Store) -> Archive {
-        Archive { store, ..self.clone() }
-    }
-
     /// Fails if a database has gone back in time, so that the archive no longer reaches an archived index.
-    pub(crate) async fn confirm(&self, index: u64) -> Result<(), ArchiveError> {
+    pub async fn confirm(&self, index: u64) -> Result<(), ArchiveError> {
         if self.store.is_database() && self.last_entry().await?.is_none_or(|last| last.index < index) {
             return Err(ArchiveError::StoreReverted(index));
         }
         Ok(())
-    }
-
-    /// Starts the archive of a restored cluster.
-    pub async fn initialize(&self, state: &State) -> Result<(), ArchiveError> {
-        self.write_snapshot(state).await?;
-        self.write_segment(0, &Segment::empty(LogPoint { term: 0, index: state.index() })).await.map(drop)
     }
 
     /// The last archived entry.
@@ -179,30 +168,6 @@ impl Archive {
         Ok(Some((segment.head(number, bytes.len()), segment)))
     }
 
-    /// Creates a segment unless its number is taken.
-    pub(crate) async fn write_segment(
-        &self,
-        number: u64,
-        segment: &Segment,
-    ) -> Result<Written, ArchiveError> {
-        let key = self.key(LOG, number);
-        let bytes = segment.encode(&key);
-        let head = segment.head(number, bytes.len());
-        let Some(found) = self.store.create_object(&key, bytes).await? else {
-            return Ok(Written::Stored(head));
-        };
-        self.store.sync_object(&key).await?;
-        let taken = Segment::decode(&key, &found)?;
-        Ok(Written::Taken(taken.head(number, found.len()), taken))
-    }
-
-    /// Exempts a segment from deletion.
-    pub(crate) async fn keep_segment(&self, number: u64) -> Result<(), ArchiveError> {
-        let text = "The segment with this number fences an earlier process. Never delete it.\n";
-        self.store.create_object(&self.key(FENCES, number), text.into()).await?;
-        Ok(())
-    }
-
     /// The keys of the segments that are exempt from deletion, and of the objects that say so.
     pub(crate) async fn kept_keys(&self) -> Result<BTreeSet<Path>, ArchiveError> {
         let numbers = self.list(FENCES).await?;
@@ -217,39 +182,4 @@ impl Archive {
         }
         Ok(state)
     }
-
-    /// Stores a snapshot and returns its size.
-    pub(crate) async fn write_snapshot(&self, state: &State) -> Result<u64, ArchiveError> {
-        let key = self.key(SNAPSHOTS, state.index());
-        // A reader takes the newest snapshot, so a damaged one would hide the others.
-        let checked = state.clone();
-        self.store.env().blocking(move || checked.verify_rows()).await;
-        let written = parts::write(&self.store, &key, state).await?;
-        if written.is_taken {
-            // Another node's snapshot of this index may differ in placement. It only has to be intact.
-            self.store.sync_object(&key).await?;
-            self.read_snapshot(state.index(), self.new_sink()).await?;
-        }
-        Ok(written.bytes)
-    }
-
-    /// Deletes the objects in a directory whose number is below `keep`, including the parts of snapshots.
-    pub(crate) async fn delete_before(&self, directory: &str, keep: u64) -> Result<(), ArchiveError> {
-        let mut keys = self.store.list_objects(&self.path(directory)).await?;
-        keys.retain(|key| self.numbers(directory, &[parts::snapshot_of(key)]).any(|number| number < keep));
-        if directory == LOG {
-            let kept = self.kept_keys().await?;
-            keys.retain(|key| !kept.contains(key));
-        }
-        keys.sort();
-        Ok(self.store.delete_objects(&keys).await?)
-    }
-}
-
-/// The segment that holds a number after an attempt to create it.
-pub(crate) enum Written {
-    /// The caller's.
-    Stored(Head),
-    /// Another writer's.
-    Taken(Head, Segment),
 }

@@ -11,7 +11,7 @@ use headwater_metadata::State;
 use headwater_metadata::snapshot::{self, Chunks, DecodeError, LoadError, Loader, Verifier};
 use headwater_metadata::storage::Sink;
 use headwater_node_engine::Engine;
-use headwater_store::{Store, StoreError};
+use headwater_store::{Pinned, Store, StoreError};
 use object_store::path::Path;
 use std::iter::Peekable;
 use std::sync::Arc;
@@ -63,7 +63,7 @@ pub fn snapshot_of(object: &Path) -> Path {
 }
 
 /// Creates a snapshot unless its key is taken.
-pub async fn write(store: &Store, key: &Path, state: &State) -> Result<Written, StoreError> {
+pub async fn write(store: &Pinned, key: &Path, state: &State) -> Result<Written, StoreError> {
     let env = store.env();
     let state = state.clone();
     let (mut part, mut rest) = env.blocking(move || next_part(snapshot::export(&state).peekable())).await;

@@ -46,7 +46,7 @@ pub(crate) async fn prune(writer: &Writer, head: Head) -> Result<(), BoxError> {
     metadata.archive(view.index()).await?;
 
     // The snapshot, the watermark and the deletions rest on each other, and on the archive of this server.
-    let archive = writer.archive.through(writer.archive.store.pinned().await?);
+    let archive = writer.archive.pinned().await?;
     archive.confirm(view.index()).await?;
     let size = archive.write_snapshot(&view).await?;
     // A lost write shows only once its page has left the caches, which may have happened during the upload.

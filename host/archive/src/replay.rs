@@ -6,9 +6,8 @@ use crate::{Archive, ArchiveError};
 use futures_util::future::join;
 use futures_util::stream::{self, StreamExt};
 use headwater_env::{BoxFuture, boxed};
-use headwater_metadata::decision::{PlaceRequest, Verdict};
 use headwater_metadata::storage::Sink;
-use headwater_metadata::{Digest, Entry, NodeId, Placement, State, version};
+use headwater_metadata::{Entry, NativePlacement, State, version};
 use headwater_raft::ClusterId;
 use headwater_store::Store;
 use object_store::path::Path;
@@ -192,6 +191,7 @@ impl Replay {
                     return Err(ArchiveError::unsupported(key, format!("cluster version {found}")));
                 }
                 if *index > self.state.index() {
+                    // No fencing state depends on a policy, so none is run.
                     self.state.apply(*index, entry, &NativePlacement);
                 }
             }
@@ -210,20 +210,5 @@ impl Replay {
             Some(key) => Err(ArchiveError::damaged(&key, "the replayed state does not match its digest")),
             None => Ok(self.state),
         }
-    }
-}
-
-/// Replays placements without running policies. No fencing state depends on them.
-struct NativePlacement;
-
-impl Placement for NativePlacement {
-    fn decide(&self, _: &PlaceRequest<'_>) -> Verdict {
-        Verdict::NoPreference("".into())
-    }
-
-    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
-
-    fn engine(&self) -> Digest {
-        Digest::BUILTIN
     }
 }

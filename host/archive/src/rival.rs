@@ -4,7 +4,8 @@
 //! wins, and the other stops once it finds a segment that is not from its log. See `docs/design/fencing.md`.
 
 use crate::ArchiveError;
-use crate::objects::{FENCES, LOG, Written};
+use crate::objects::{FENCES, LOG};
+use crate::pinned::Written;
 use crate::segment::{Head, Segment};
 use crate::writer::Writer;
 use headwater_metadata::codec;
@@ -77,7 +78,7 @@ pub(crate) async fn check_next(writer: &Writer) -> Result<(), ArchiveError> {
 /// Takes the next number with an empty segment that is never deleted. An earlier process runs into it, however long
 /// it has been paused. Fails if the archive is ahead of the local log.
 pub(crate) async fn fence(writer: &Writer) -> Result<(), ArchiveError> {
-    let archive = &writer.archive.through(writer.archive.store.pinned().await?);
+    let archive = &writer.archive.pinned().await?;
     loop {
         let found = archive.find_last(0).await;
         if matches!(found, Err(ArchiveError::Damaged { .. })) && writer.pass_damaged_end().await? {

@@ -1,6 +1,7 @@
 //! Tests of the format and of reading and sealing. The simulation tests the writer.
 
-use crate::objects::{LOG, SNAPSHOTS, Written};
+use crate::objects::{LOG, SNAPSHOTS};
+use crate::pinned::{PinnedArchive, Written};
 use crate::segment::{Segment, frame};
 use crate::{Archive, ArchiveError, Scrub, parts};
 use headwater_env::sim::World;
@@ -20,8 +21,9 @@ fn segment(after: u64, index: u64) -> Segment {
 }
 
 /// A snapshot at index 10, and segments 1 to 3 that end at 20, 30 and 40.
-async fn archive() -> Archive {
+async fn archive() -> PinnedArchive {
     let archive = Archive::new(&Store::open("memory://", World::new(1).env("n1")).unwrap(), ClusterId(7));
+    let archive = archive.pinned().await.unwrap();
     archive.initialize(&state_at(10)).await.unwrap();
     for number in 1..=3 {
         archive.write_segment(number, &segment(number * 10, number * 10 + 10)).await.unwrap();
@@ -138,7 +140,7 @@ async fn a_snapshot_in_parts_is_read_back_and_deleted_whole() {
     use headwater_metadata::testing::{session, three};
     let store = Store::open("memory://", headwater_env::Env::real()).unwrap();
     let mut cluster = three();
-    let archive = Archive::new(&store, headwater_raft::ClusterId(1));
+    let archive = Archive::new(&store, ClusterId(1)).pinned().await.unwrap();
     cluster.apply(headwater_metadata::Entry::Upgrade(headwater_metadata::version::LATEST));
     cluster.open_stream(session(1, 10), "/a");
     let keys = async || store.list_objects(&archive.path(SNAPSHOTS)).await.unwrap();
@@ -149,7 +151,7 @@ async fn a_snapshot_in_parts_is_read_back_and_deleted_whole() {
     assert_eq!(keys().await, first, "the loser of a race deletes its parts");
     assert_eq!(archive.load().await.unwrap().state.digests(), cluster.state.digests());
 
-    store.delete_objects(&first[2..3]).await.unwrap();
+    archive.store.delete_objects(&first[2..3]).await.unwrap();
     assert!(matches!(archive.load().await, Err(ArchiveError::Missing(key)) if key == first[2]));
     archive.delete_before(SNAPSHOTS, cluster.state.index()).await.unwrap();
     assert_eq!(keys().await.len(), first.len() - 1);

@@ -1,8 +1,10 @@
 //! Extends the archive from the local log. Any number of nodes may do so concurrently.
 
-use crate::objects::{LOG, Written};
+use crate::objects::LOG;
+use crate::pinned::{PinnedArchive, Written};
 use crate::segment::{Head, Segment};
 use crate::{Archive, ArchiveError, continuity, rival};
+use headwater_env::invariant;
 use headwater_metadata::{LogPoint, View};
 use headwater_raft::{ArchiveSource, Metadata};
 use headwater_store::{Server, StoreError};
@@ -30,7 +32,7 @@ impl Writer {
     pub fn new(archive: Archive, metadata: Metadata) -> Writer {
         Writer {
             archive,
-            source: metadata.attach_archiver(),
+            source: metadata.archive_source(),
             metadata,
             head: Mutex::default(),
             accepted: Mutex::default(),
@@ -93,7 +95,7 @@ impl Writer {
 
     /// Continues the archive with a snapshot if its last segment is corrupt. Returns whether it has a new end.
     pub async fn pass_damaged_end(&self) -> Result<bool, ArchiveError> {
-        let archive = &self.archive.through(self.archive.store.pinned().await?);
+        let archive = &self.archive.pinned().await?;
         // Only a listing shows that a number is taken: a proxy may return an error page for any key.
         let numbers = archive.list(LOG).await?;
         let Some(&last) = numbers.last() else { return Ok(false) };
@@ -151,6 +153,11 @@ impl Writer {
             }
 
             let segment = self.next_segment(&archive, head, applied, &view).await?;
+            invariant!(
+                head.is_none_or(|head| head.last.index < segment.index),
+                "the archive would go back to index {}",
+                segment.index
+            );
             if !Box::pin(continuity::may_follow(self, head, &segment, &view)).await? {
                 self.set_head(None);
                 continue;
@@ -179,9 +186,9 @@ impl Writer {
 
     /// Returns the archive on one database server. Forgets a head that may hide that this server has gone back in
     /// time: one from another server, or one before what another node has archived.
-    async fn pin(&self) -> Result<Archive, ArchiveError> {
+    async fn pin(&self) -> Result<PinnedArchive, ArchiveError> {
         let store = self.archive.store.pinned_to_known_server().await?;
-        let has_moved = std::mem::replace(&mut *self.server.lock(), store.pin()) != store.pin();
+        let has_moved = std::mem::replace(&mut *self.server.lock(), store.server()) != store.server();
         let is_behind = self.head().is_some_and(|head| head.last.index < self.metadata.archived());
         if store.is_database() && (has_moved || is_behind) {
             self.set_head(None);
@@ -222,7 +229,7 @@ impl Writer {
 
     async fn next_segment(
         &self,
-        archive: &Archive,
+        archive: &PinnedArchive,
         head: Option<Head>,
         applied: LogPoint,
         view: &View,
@@ -242,7 +249,7 @@ impl Writer {
     /// Stores a snapshot, and returns a segment that needs none of the earlier ones.
     async fn bridge(
         &self,
-        archive: &Archive,
+        archive: &PinnedArchive,
         head: Option<Head>,
         applied: LogPoint,
         view: &View,

@@ -31,7 +31,7 @@ pub enum Api {
 
 impl AnyApiFlags {
     pub fn json(&self) -> bool {
-        self.admin.json()
+        self.admin.json
     }
 
     pub fn connect(self, env: Env) -> anyhow::Result<Api> {
@@ -47,7 +47,7 @@ impl AnyApiFlags {
             return Ok(Api::Admin(Box::new(admin.client(env)?)));
         }
         // The variable names the admin token, which a client listener must not get.
-        let token_file = admin.args.token_file.filter(|_| is_flag(sources.token_file));
+        let token_file = admin.token_file.filter(|_| is_flag(sources.token_file));
         Ok(Api::Streams(connect(&env, &node, &Credentials { token_file, ca: admin.ca })?))
     }
 }

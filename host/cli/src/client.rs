@@ -19,7 +19,7 @@ use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 use url::Url;
@@ -31,7 +31,7 @@ const ACCESS_PATH: &str = "/admin/access";
 
 /// Connection and output flags of the admin commands.
 #[derive(Args, Clone, Debug)]
-pub struct AdminArgs {
+pub(crate) struct AdminFlags {
     /// Admin API URL of any node, or its client URL if it runs with --public-admin.
     #[arg(
         long = "admin",
@@ -53,13 +53,6 @@ pub struct AdminArgs {
     /// Print JSON.
     #[arg(long, env = "HEADWATER_JSON", global = true, value_parser = headwater_node_server::input::switch)]
     pub json: bool,
-}
-
-/// The flags of every admin command.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct AdminFlags {
-    #[command(flatten)]
-    pub args: AdminArgs,
     #[command(flatten)]
     pub ca: CaArgs,
 }
@@ -68,11 +61,7 @@ impl AdminFlags {
     /// Creates a client and reads the files that the flags name.
     pub fn client(&self, env: Env) -> anyhow::Result<AdminClient> {
         let roots = self.ca.roots(&env)?;
-        AdminClient::with_roots(env, &self.args, roots)
-    }
-
-    pub fn json(&self) -> bool {
-        self.args.json
+        AdminClient::new(env, &self.url, self.token_file.as_deref(), roots)
     }
 }
 
@@ -166,14 +155,9 @@ impl Reply {
 
 impl AdminClient {
     /// Creates a client and reads its token file, if any.
-    pub fn new(env: Env, args: &AdminArgs) -> anyhow::Result<AdminClient> {
-        AdminClient::with_roots(env, args, Roots::default())
-    }
-
-    /// Like [`AdminClient::new`], trusting `roots` instead of the system's CAs.
-    pub(crate) fn with_roots(env: Env, args: &AdminArgs, roots: Roots) -> anyhow::Result<AdminClient> {
-        let base = parse_url(&node_url(&args.url)?)?;
-        let token = admin_token(&env, args, &base)?;
+    pub fn new(env: Env, url: &str, token_file: Option<&Path>, roots: Roots) -> anyhow::Result<AdminClient> {
+        let base = parse_url(&node_url(url)?)?;
+        let token = admin_token(&env, token_file, &base)?;
         let transport = Transport::new(Connector::new(env.clone(), roots).with_proxies(Proxies::from_env()));
         Ok(AdminClient { env, transport, base, prefix: OnceLock::new(), token, timeout: DEFAULT_TIMEOUT })
     }
@@ -334,8 +318,8 @@ impl AdminClient {
 }
 
 /// The token of the flag or the variable, or else the one that a node on this machine has generated.
-fn admin_token(env: &Env, args: &AdminArgs, base: &Url) -> anyhow::Result<Token> {
-    if let Some(file) = &args.token_file {
+fn admin_token(env: &Env, file: Option<&Path>, base: &Url) -> anyhow::Result<Token> {
+    if let Some(file) = file {
         return file_token(env, file, admin_bearer);
     }
 
@@ -370,8 +354,8 @@ mod tests {
     /// Polls `/admin/x` at a base URL with this path. `script` has each expected target and the head of its response.
     async fn poll_at(path: &str, script: &[(&str, &str)]) -> anyhow::Result<Value> {
         let server = MockServer::start().await;
-        let args = AdminArgs { url: format!("node:4437{path}"), token_file: None, json: false };
-        let client = AdminClient::new(server.client_env(), &args)?;
+        let client =
+            AdminClient::new(server.client_env(), &format!("node:4437{path}"), None, Roots::default())?;
         let serve = async {
             for (target, head) in script {
                 let (connection, request) = server.accept().await;
@@ -407,10 +391,9 @@ mod tests {
         let server = MockServer::start().await;
         let env = server.client_env();
         let file = PathBuf::from("/etc/token");
-        env.disk.create_dir_all(std::path::Path::new("/etc")).unwrap();
+        env.disk.create_dir_all(Path::new("/etc")).unwrap();
         env.disk.write_atomic(&file, b"old").unwrap();
-        let args = AdminArgs { url: "node:4437".to_owned(), token_file: Some(file.clone()), json: false };
-        let client = AdminClient::new(env.clone(), &args).unwrap();
+        let client = AdminClient::new(env.clone(), "node:4437", Some(&file), Roots::default()).unwrap();
         env.disk.write_atomic(&file, b"new").unwrap();
         let serve = async { [server.respond("401 X", "").await, server.respond("200 OK", "").await] };
         let (_, [first, second]) =

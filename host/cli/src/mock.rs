@@ -1,6 +1,7 @@
 //! A scripted HTTP server on the simulated network.
 
-use crate::client::{AdminArgs, AdminClient};
+use crate::client::AdminClient;
+use headwater_client::internal::Roots;
 use headwater_env::sim::World;
 use headwater_env::{Connection, Env, Listener};
 use serde_json::Value;
@@ -23,8 +24,7 @@ impl MockServer {
     }
 
     pub fn admin_client(&self) -> AdminClient {
-        let args = AdminArgs { url: URL.to_owned(), token_file: None, json: false };
-        AdminClient::new(self.client_env(), &args).unwrap()
+        AdminClient::new(self.client_env(), URL, None, Roots::default()).unwrap()
     }
 
     pub fn client_env(&self) -> Env {

@@ -76,7 +76,7 @@ pub async fn run(TokenArgs { command, admin }: TokenArgs, env: Env) -> anyhow::R
     };
 
     match command {
-        _ if admin.json() => print_json(&body),
+        _ if admin.json => print_json(&body),
         TokenCommand::Create(_) => {
             let Token { id, token, .. } = decode(&body)?;
             out!("{}", token.context("the admin API returned no token")?);

@@ -1,6 +1,6 @@
 //! The transfers of drains and rebalances, and the streams that a drain has yet to move. Pure.
 
-use headwater_metadata::{Command, NodeId, Stream, StreamEpoch, StreamId, View};
+use headwater_metadata::{NodeId, Stream, StreamEpoch, StreamId, View};
 use std::sync::Arc;
 
 /// A planned transfer.
@@ -21,11 +21,6 @@ pub struct Move {
 impl Move {
     pub(crate) fn of(stream: &Stream, source: NodeId, target: NodeId) -> Move {
         Move { stream: stream.id, name: stream.name.clone(), epoch: stream.epoch, source, target }
-    }
-
-    /// The command that starts the transfer.
-    pub fn command(&self) -> Command {
-        Command::Transfer { stream: self.stream, epoch: self.epoch, target: self.target }
     }
 }
 

@@ -5,7 +5,10 @@ use crate::planner::tests::activate_default;
 use crate::planner::{self, Options};
 use headwater_metadata::decision::{PlaceRequest, Verdict};
 use headwater_metadata::testing::*;
-use headwater_metadata::{Candidate, Digest, Needs, Outcome, Placement, Position, StreamEpoch, least_ratio};
+use headwater_metadata::{
+    Candidate, Command, Digest, NativePlacement, Needs, Outcome, Placement, Position, StreamEpoch,
+    least_ratio,
+};
 use headwater_node_peer::ClusterTraffic;
 use headwater_node_stream::StreamLoad;
 use std::collections::BTreeMap;
@@ -28,7 +31,7 @@ impl<F: Fn(&[Candidate]) -> Verdict + Send + Sync> Placement for Policy<F> {
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
         self.0(request.candidates)
     }
-    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
+    headwater_metadata::plain_placement!();
     fn engine(&self) -> Digest {
         Digest::BUILTIN
     }
@@ -92,9 +95,11 @@ fn counts(moves: &[Move], what: impl Fn(&Move) -> NodeId) -> Vec<(u64, usize)> {
 /// Applies every move: the transfer, the release by its source and the open by its target.
 fn carry_out(cluster: &mut Cluster, moves: &[Move]) {
     for it in moves {
-        applied(cluster.propose(session(1, 10), it.command()));
-        let close = Command::Close { stream: it.stream, epoch: it.epoch, end: Position(0), touched_ms: 0 };
-        applied(cluster.propose(session(it.source.0, 10), close));
+        let transfer = Command::Transfer { stream: it.stream, epoch: it.epoch, target: it.target };
+        applied(cluster.propose(session(1, 10), transfer));
+        let release =
+            Command::Release { stream: it.stream, epoch: it.epoch, end: Position(0), touched_ms: 0 };
+        applied(cluster.propose(session(it.source.0, 10), release));
         let open = Command::Open { stream: it.stream, epoch: it.epoch };
         applied(cluster.propose(session(it.target.0, 10), open));
     }
@@ -103,9 +108,9 @@ fn carry_out(cluster: &mut Cluster, moves: &[Move]) {
 #[test]
 fn drain_fills_the_lowest_share_first() {
     let cluster = with([6, 3, 1]);
-    let moves = away(&cluster.state.view(), NodeId(1), &Native, 100);
+    let moves = away(&cluster.state.view(), NodeId(1), &NativePlacement, 100);
     assert_eq!(counts(&moves, |it| it.target), [(2, 2), (3, 4)]);
-    let some = away(&cluster.state.view(), NodeId(1), &Native, 2);
+    let some = away(&cluster.state.view(), NodeId(1), &NativePlacement, 2);
     assert_eq!(some, moves[..2], "at most the requested number");
 }
 
@@ -128,7 +133,7 @@ fn pending_transfers_count_towards_their_target() {
         let transfer = Command::Transfer { stream, epoch: StreamEpoch(1), target: NodeId(2) };
         applied(cluster.propose(session(1, 10), transfer));
     }
-    let moves = away(&cluster.state.view(), NodeId(1), &Native, 9);
+    let moves = away(&cluster.state.view(), NodeId(1), &NativePlacement, 9);
     assert_eq!(moves.iter().map(|it| it.stream.0).collect::<Vec<_>>(), [3, 4]);
     assert_eq!(counts(&moves, |it| it.target), [(3, 2)]);
 }
@@ -140,7 +145,7 @@ fn drain_without_candidates_reports_the_reason() {
         applied(cluster.propose(session(1, 10), command));
     }
     let view = cluster.state.view();
-    assert_eq!(away(&view, NodeId(1), &Native, 9), []);
+    assert_eq!(away(&view, NodeId(1), &NativePlacement, 9), []);
     assert_eq!(left(&view, NodeId(1)), Remaining { left: 5, without_candidate: 5, ..Remaining::default() });
     applied(cluster.propose(session(1, 10), slots(3, 1)));
     let transfer = Command::Transfer { stream: StreamId(1), epoch: StreamEpoch(1), target: NodeId(3) };
@@ -183,10 +188,10 @@ fn rebalance_is_minimal_and_idempotent() {
         ([0, 0, 0], 0),
     ] {
         let mut cluster = with(have);
-        let moves = rebalance(&cluster.state.view(), &Native, &BTreeMap::new());
+        let moves = rebalance(&cluster.state.view(), &NativePlacement, &BTreeMap::new());
         assert_eq!(moves.len(), moved, "{have:?}");
         carry_out(&mut cluster, &moves);
-        assert_eq!(rebalance(&cluster.state.view(), &Native, &BTreeMap::new()), [], "{have:?}");
+        assert_eq!(rebalance(&cluster.state.view(), &NativePlacement, &BTreeMap::new()), [], "{have:?}");
     }
 }
 
@@ -194,14 +199,14 @@ fn rebalance_is_minimal_and_idempotent() {
 fn shares_follow_slots() {
     let mut cluster = with([60, 10, 10]);
     applied(cluster.propose(session(1, 10), slots(2, 2)));
-    let moves = rebalance(&cluster.state.view(), &Native, &BTreeMap::new());
+    let moves = rebalance(&cluster.state.view(), &NativePlacement, &BTreeMap::new());
     assert_eq!((moves.len(), counts(&moves, |it| it.target)), (40, vec![(2, 30), (3, 10)]));
     applied(cluster.propose(session(1, 10), slots(1, 0)));
-    let moves = rebalance(&cluster.state.view(), &Native, &BTreeMap::new());
+    let moves = rebalance(&cluster.state.view(), &NativePlacement, &BTreeMap::new());
     assert_eq!(counts(&moves, |it| it.source), [(1, 60)]);
     assert_eq!(counts(&moves, |it| it.target), [(2, 43), (3, 17)], "80 over shares of 2 and 1: 53 and 27");
     applied(cluster.propose(session(1, 10), drain(1)));
-    let moves = rebalance(&cluster.state.view(), &Native, &BTreeMap::new());
+    let moves = rebalance(&cluster.state.view(), &NativePlacement, &BTreeMap::new());
     assert_eq!(counts(&moves, |it| it.source), [(3, 3)], "a draining node gets no streams: 13 and 7");
     // The policy also places the streams of a node without slots.
     applied(cluster.propose(session(1, 10), undrain(1)));
@@ -212,24 +217,32 @@ fn shares_follow_slots() {
     for node in [2, 3] {
         applied(cluster.propose(session(1, 10), slots(node, 0)));
     }
-    assert_eq!(rebalance(&cluster.state.view(), &Native, &BTreeMap::new()), [], "there are no candidates");
+    assert_eq!(
+        rebalance(&cluster.state.view(), &NativePlacement, &BTreeMap::new()),
+        [],
+        "there are no candidates"
+    );
 
     activate_default(&mut cluster);
-    assert_eq!(rebalance(&cluster.state.view(), &Native, &BTreeMap::new()), [], "nor for the default policy");
+    assert_eq!(
+        rebalance(&cluster.state.view(), &NativePlacement, &BTreeMap::new()),
+        [],
+        "nor for the default policy"
+    );
 }
 
 #[test]
 fn released_and_least_opened_streams_move_first() {
     let mut cluster = with([3, 0, 0]);
     let one = session(1, 10);
-    let close =
-        Command::Close { stream: StreamId(1), epoch: StreamEpoch(1), end: Position(0), touched_ms: 0 };
-    applied(cluster.propose(one, close));
+    let release =
+        Command::Release { stream: StreamId(1), epoch: StreamEpoch(1), end: Position(0), touched_ms: 0 };
+    applied(cluster.propose(one, release));
     applied(cluster.propose(one, Command::Open { stream: StreamId(1), epoch: StreamEpoch(1) }));
     let placed = cluster.create(one, "/1/placed");
     let here = Command::Transfer { stream: placed, epoch: StreamEpoch(0), target: NodeId(1) };
     applied(cluster.propose(one, here));
-    let moves = rebalance(&cluster.state.view(), &Native, &BTreeMap::new());
+    let moves = rebalance(&cluster.state.view(), &NativePlacement, &BTreeMap::new());
     assert_eq!(moves.iter().map(|it| it.stream).collect::<Vec<_>>(), [placed, StreamId(2)]);
 }
 

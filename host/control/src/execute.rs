@@ -9,6 +9,7 @@ use crate::Controller;
 use futures_util::FutureExt;
 use headwater_env::task::critical;
 use headwater_env::{BoxFuture, count};
+use headwater_metadata::decision::PlacementCause;
 use headwater_metadata::{Command, Effective, Outcome, Ownership, Session, StreamId, View};
 use headwater_node_stream::{Streams, TransferOutcome};
 use std::collections::{BTreeMap, BTreeSet};
@@ -190,7 +191,8 @@ async fn perform(controller: &Arc<Controller>, streams: &Streams, action: Action
         Action::Empty => drain::round(controller, streams.session().node).await,
         Action::PlaceAgain(stream) => {
             let _shared = controller.movement.draining.read().await;
-            let proposed = controller.metadata.propose(Command::Place { stream }).await;
+            let command = controller.metadata.view().place_command(stream, PlacementCause::Unknown);
+            let proposed = controller.metadata.propose(command).await;
             if matches!(proposed, Ok(Outcome::Applied(_))) {
                 count(&controller.movement.counters.placed_again);
             }

@@ -3,11 +3,10 @@
 //! A command unlinks an object, this module deletes it after a grace period for reads in progress, and
 //! another command forgets it. Only the leader collects, but concurrent collectors are safe.
 
-use crate::{Controller, Movement};
+use crate::Controller;
 use headwater_env::Outage;
 use headwater_metadata::{Command, ObjectKey, StreamId, View};
 use headwater_node_stream::Streams;
-use headwater_node_stream::log::prepare_deletion;
 use headwater_node_stream::relocate::LostObjects;
 use headwater_store::collect as store;
 use std::collections::BTreeMap;
@@ -24,15 +23,15 @@ const MAX_WAITING: usize = 50_000;
 
 /// The failures of the two parts of garbage collection on the leader.
 #[derive(Default)]
-pub(crate) struct Outages {
+pub struct CollectionOutages {
     deletion: Outage,
     pub(crate) listing: Outage,
 }
 
-impl Movement {
+impl CollectionOutages {
     /// How long garbage collection has been failing on this node at a monotonic time, and why.
-    pub fn collection_outage(&self, now: Duration) -> Option<(Duration, String)> {
-        self.collection.deletion.current(now).max(self.collection.listing.current(now))
+    pub fn current(&self, now: Duration) -> Option<(Duration, String)> {
+        self.deletion.current(now).max(self.listing.current(now))
     }
 }
 
@@ -52,22 +51,21 @@ impl Waiting {
 
 /// Collects garbage until cancelled.
 pub async fn run(controller: Arc<Controller>) {
-    let Controller { env, metadata, movement, .. } = &*controller;
+    let Controller { env, metadata, collection, .. } = &*controller;
     let mut waiting = Waiting::default();
-    let outages = &movement.collection;
     loop {
         env.clock.sleep(INTERVAL).await;
         if !metadata.status().is_leader {
             waiting = Waiting::default();
-            outages.deletion.end();
-            outages.listing.end();
+            collection.deletion.end();
+            collection.listing.end();
             continue;
         }
         let due = waiting.due(&metadata.view(), env.clock.monotonic());
         // A backup suspends deletion on purpose.
         match delete_unlinked(&controller, &due).await || metadata.view().is_pinned() {
-            true => outages.deletion.end(),
-            false => outages.deletion.fail(env.clock.monotonic(), "unused objects cannot be deleted"),
+            true => collection.deletion.end(),
+            false => collection.deletion.fail(env.clock.monotonic(), "unused objects cannot be deleted"),
         }
     }
 }
@@ -101,9 +99,9 @@ async fn delete_batch(controller: &Controller, batch: &[ObjectKey]) -> bool {
     if controller.metadata.barrier().await.is_err() {
         return false;
     }
-    let Some(stores) = prepare_deletion(&controller.metadata, &controller.stores).await else { return false };
+    let Some(main) = &controller.deleter.prepare().await else { return false };
 
-    let objects = store::delete(&stores.main, batch).await;
+    let objects = store::delete(main, batch).await;
     let deleted = objects.len();
     tracing::debug!(deleted, "deleted unreferenced objects");
     if let Err(why) = controller.metadata.propose(Command::Forget { objects }).await {

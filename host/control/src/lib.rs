@@ -43,8 +43,10 @@ pub mod simulation;
 mod store_monitor;
 mod violations;
 
+pub use erasure::Erasures;
 pub use evaluate::EvaluateError;
 pub use execute::run;
+pub use gc::CollectionOutages;
 pub use movement::Movement;
 pub use orphans::after as collect_after;
 pub use plan::{Action, Facts, plan};
@@ -55,6 +57,7 @@ pub use store_monitor::watch_store;
 use headwater_env::Env;
 use headwater_metadata::LockIdentity;
 use headwater_node_peer::PeerClient;
+use headwater_node_stream::Deleter;
 use headwater_policy::Policies;
 use headwater_raft::Metadata;
 use headwater_store::Stores;
@@ -72,6 +75,8 @@ pub struct Controller {
     pub metadata: Metadata,
     /// The shared store and the WAL store.
     pub stores: Stores,
+    /// Guards deletions from them.
+    pub deleter: Deleter,
     /// The policy runtime.
     pub policies: Arc<Policies>,
     /// RPCs to other nodes.
@@ -80,4 +85,8 @@ pub struct Controller {
     pub movement: Arc<Movement>,
     /// Progress of the rebalance started on this node.
     pub rebalance: Rebalance,
+    /// Progress of erasures.
+    pub erasures: Arc<Erasures>,
+    /// Failures of garbage collection.
+    pub collection: Arc<CollectionOutages>,
 }

@@ -50,9 +50,6 @@ pub struct Movement {
     pub(crate) draining: tokio::sync::RwLock<()>,
     /// Held during [`Controller::evaluate`].
     pub(crate) evaluation: Arc<tokio::sync::Mutex<()>>,
-    /// Here because every controller of a process shares this struct.
-    pub(crate) erasures: crate::erasure::Erasures,
-    pub(crate) collection: crate::gc::Outages,
 }
 
 /// The progress of a drain, as seen by one process.

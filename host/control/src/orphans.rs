@@ -5,8 +5,7 @@
 
 use crate::Controller;
 use headwater_metadata::{Retired, Session, View, WalStore};
-use headwater_node_stream::log::prepare_deletion;
-use headwater_store::{Store, collect as store, recover};
+use headwater_store::{Pinned, collect as store, recover};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,8 +91,7 @@ pub async fn delete_orphans(controller: &Controller, session: Session) -> bool {
     if !is_recovered(&view, session) {
         return false;
     }
-    let Some(stores) = prepare_deletion(&controller.metadata, &controller.stores).await else { return false };
-    let main = &stores.main;
+    let Some(main) = &controller.deleter.prepare().await else { return false };
 
     store::delete_unfinished(main, session).await;
     let log = match view.retired(session) {
@@ -104,7 +102,7 @@ pub async fn delete_orphans(controller: &Controller, session: Session) -> bool {
 
     let after = listed_up_to(&view, session);
     let listed = store::orphans_after(main, session, after, |object| view.accounts_for(object)).await;
-    let outage = &controller.movement.collection.listing;
+    let outage = &controller.collection.listing;
     match &listed {
         Ok(_) => outage.end(),
         Err(why) => outage.fail(controller.env.clock.monotonic(), why),
@@ -137,7 +135,7 @@ fn listed_up_to(view: &View, session: Session) -> Option<u64> {
 
 /// Deletes the remains of a recovered WAL, unless it holds the only copy of some records. Returns true if no
 /// work remains.
-async fn delete_log(controller: &Controller, main: &Store, view: &View, ended: &Retired) -> bool {
+async fn delete_log(controller: &Controller, main: &Pinned, view: &View, ended: &Retired) -> bool {
     match view.keeps_log(ended) {
         true => ended.unexplained,
         false => match view.wal_store(ended.session) {
@@ -157,7 +155,7 @@ async fn delete_separate_log(
     let delete = async {
         let Ok(wal_store) = controller.stores.find_wal(Some(location)).await else { return false };
         store::delete_unfinished(&wal_store, ended.session).await;
-        recover::delete_rest(&wal_store, ended.session, ended.wal).await
+        recover::delete_rest(&wal_store.on_any_server(), ended.session, ended.wal).await
     };
     let is_deleted = controller.env.timeout(WAL_STORE_TIMEOUT, delete).await == Some(true);
     let mut in_use = view.sessions().filter_map(|live| view.wal_store(live.session));

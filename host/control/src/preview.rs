@@ -4,7 +4,7 @@ use crate::Controller;
 use crate::planner::{self, Options, Plan};
 use crate::rebalance::{ONE_AT_A_TIME, PlanError};
 use headwater_metadata::decision::{Config, GroupRequest, Inputs, PlaceRequest, Settings, Verdict};
-use headwater_metadata::{Digest, NodeId, Placement, StreamId, View};
+use headwater_metadata::{Digest, Placement, PlacementObserver, StreamId, View};
 use headwater_node_api::preview::ForbiddenStream;
 use headwater_node_peer::ClusterTraffic;
 use headwater_policy::Planner;
@@ -142,7 +142,9 @@ impl Placement for FailureRecorder<'_> {
         self.planner.group(request)
     }
 
-    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
+    fn observer(&self) -> &dyn PlacementObserver {
+        &()
+    }
 
     fn engine(&self) -> Digest {
         self.planner.engine()

@@ -6,6 +6,7 @@ use crate::Controller;
 use crate::evaluate::Topology;
 use futures_util::future::join_all;
 use headwater_env::count;
+use headwater_metadata::decision::PlacementCause;
 use headwater_metadata::{Command, NodeId, Outcome, Ownership, StreamId};
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,8 +89,8 @@ async fn place(controller: &Controller, me: NodeId, refused: &[StreamId]) -> boo
             batch
         });
         let Ok(accepted) = accepted.await else { return false };
-        let proposals =
-            accepted.into_iter().map(|stream| controller.metadata.propose(Command::Place { stream }));
+        let commands = accepted.into_iter().map(|stream| view.place_command(stream, PlacementCause::Unknown));
+        let proposals = commands.map(|command| controller.metadata.propose(command));
         if join_all(proposals).await.iter().any(|it| matches!(it, Err(_) | Ok(Outcome::Rejected(_)))) {
             return false;
         }

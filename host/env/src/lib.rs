@@ -12,6 +12,7 @@ mod disk;
 #[allow(clippy::disallowed_methods, reason = "fail points have no `Env`")]
 pub mod faults;
 mod histogram;
+mod invariant;
 mod log_limit;
 mod outage;
 mod page_cache;
@@ -30,6 +31,7 @@ pub use backoff::Backoff;
 pub use counters::{add, count, raise};
 pub use disk::{Disk, DiskFile, FlushFailed, Folder, Lock, is_flush_failure};
 pub use histogram::{Histogram, HistogramSnapshot};
+pub use invariant::AbortOnPanic;
 pub use log_limit::{LogBudget, LogLimit};
 pub use outage::Outage;
 pub use page_cache::limit_disk_reads;

@@ -50,6 +50,8 @@ headwater_env::counters! {
         refused,
         /// Responses with status 500 or above except 507, to clients and to forwarding nodes.
         failed,
+        /// Responses to clients with a 5xx status. Compare with headwater_http_requests_total.
+        server_errors,
         /// Request body bytes received.
         uploaded_bytes,
         /// Request bodies rejected at the upload memory limit.

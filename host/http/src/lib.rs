@@ -50,7 +50,7 @@ pub use counters::{CounterSnapshot, Counters};
 pub use fanout::FanoutCounterSnapshot;
 pub use frontend::peer_handler::{register_frontend, register_starting};
 pub use frontend::{Dependencies, Frontend, starting};
-pub use observation::{RequestLatency, Traffic};
+pub use observation::RequestLatency;
 pub use process::ProcessRoutes;
 pub use process::probe::{Probe, ProbeCheck, StartedFlag};
 pub use process::public_admin::{AdminService, ClientAddress, PublicAdmin};

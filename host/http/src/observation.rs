@@ -1,11 +1,10 @@
 //! Measures each request: its latency by operation and handling, and its span if traces are on.
 
 use crate::request::StreamRequest;
-use headwater_env::{Env, Histogram, HistogramSnapshot, count};
+use headwater_env::{Env, Histogram, HistogramSnapshot};
 use headwater_node_protocol::query::Live;
 use headwater_node_traces::{RequestSpan, Tracer};
 use http::{HeaderValue, StatusCode, request};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 /// The operation of a request. Live reads are separate because their duration is mostly a wait for data.
@@ -83,17 +82,6 @@ impl Handling {
     }
 }
 
-/// The request totals of a node.
-#[derive(Clone, Debug)]
-pub struct Traffic {
-    /// Client requests, including redirected ones.
-    pub requests: u64,
-    /// Responses to clients with a 5xx status.
-    pub errors: u64,
-    /// Append requests that this node served.
-    pub append_latency: HistogramSnapshot,
-}
-
 /// The time until the response headers, for one combination of labels.
 #[derive(Clone, Debug)]
 pub struct RequestLatency {
@@ -105,11 +93,10 @@ pub struct RequestLatency {
     pub latency: HistogramSnapshot,
 }
 
-/// The measurements of all requests.
+/// The latencies of all requests.
 #[derive(Default)]
 pub struct RequestStats {
     latency: [[Histogram; 3]; RequestKind::ALL.len()],
-    errors: AtomicU64,
 }
 
 impl RequestStats {
@@ -117,14 +104,8 @@ impl RequestStats {
         &self.latency[kind as usize][handling as usize]
     }
 
-    /// Counts a 5xx response to a client.
-    pub fn count_error(&self) {
-        count(&self.errors);
-    }
-
-    pub fn traffic(&self, requests: u64) -> Traffic {
-        let append_latency = self.histogram(RequestKind::Append, Handling::Local).snapshot();
-        Traffic { requests, errors: self.errors.load(Relaxed), append_latency }
+    pub fn append_latency(&self) -> HistogramSnapshot {
+        self.histogram(RequestKind::Append, Handling::Local).snapshot()
     }
 
     pub fn latencies(&self) -> Vec<RequestLatency> {

@@ -5,26 +5,11 @@
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
-use headwater_metadata::decision::{PlaceRequest, Verdict};
 use headwater_metadata::*;
 use std::collections::BTreeMap;
 
 const STREAMS: u64 = 20_000;
 const ONE: Session = Session { node: NodeId(1), epoch: Epoch(100) };
-
-struct Native;
-
-impl Placement for Native {
-    fn decide(&self, _: &PlaceRequest<'_>) -> Verdict {
-        Verdict::NoPreference("".into())
-    }
-
-    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
-
-    fn engine(&self) -> Digest {
-        Digest([7; 32])
-    }
-}
 
 fn register(node: u64, epoch: u64) -> Register {
     let lock = LockIdentity { boot: "boot".into(), device: 1, inode: node };
@@ -75,14 +60,14 @@ fn commit(streams: std::ops::Range<u64>, start: u64, end: u64) -> Command {
 fn apply(state: &mut State, commands: Vec<Command>) -> Vec<Outcome> {
     let number = state.progress(ONE).map_or(0, |progress| progress.number) + 1;
     let entry = Entry::Batch(Batch { session: ONE, number, at_ms: 0, commands });
-    state.apply(number, &entry, &Native)
+    state.apply(number, &entry, &NativePlacement)
 }
 
 /// Streams 1 to 10,000 are open on node 1 with 100 bytes each. The rest are only registered.
 fn prepared() -> State {
     let mut state = State::new();
     for node in 1..=3 {
-        state.apply(node, &Entry::Register(register(node, 100)), &Native);
+        state.apply(node, &Entry::Register(register(node, 100)), &NativePlacement);
     }
     for chunk in (0..STREAMS).collect::<Vec<_>>().chunks(250) {
         apply(&mut state, chunk.iter().map(|n| create(*n)).collect());
@@ -109,7 +94,7 @@ fn commands() -> Vec<(&'static str, Vec<Command>)> {
         needs: Needs::default(),
         component: Bytes::from(vec![7; 1 << 20]),
     };
-    let close = Command::Close { stream: open, epoch: first, end: Position(100), touched_ms: 5 };
+    let release = Command::Release { stream: open, epoch: first, end: Position(100), touched_ms: 5 };
     let replace = Command::Replace { stream: open, epoch: first, run: Run { crc: 1, ..run(0, 100) } };
     let set = Command::SetNode { node: NodeId(2), slots: Some(4), labels: None, draining: None };
 
@@ -119,7 +104,7 @@ fn commands() -> Vec<(&'static str, Vec<Command>)> {
         ("delete", vec![Command::DeleteStream { stream: registered, epoch: zero }]),
         ("place", vec![Command::Place { stream: registered }]),
         ("open", vec![Command::Open { stream: registered, epoch: zero }]),
-        ("close", vec![close]),
+        ("release", vec![release]),
         ("commit of one run", vec![commit(5_000..5_001, 100, 200)]),
         ("commit of 1,000 runs", vec![commit(5_000..6_000, 100, 200)]),
         ("replace", vec![replace]),
@@ -137,7 +122,7 @@ fn commands() -> Vec<(&'static str, Vec<Command>)> {
 fn long_streams(c: &mut Criterion) {
     const RUNS: u64 = 1_000_000;
     let mut state = prepared();
-    state.apply(state.index() + 1, &Entry::Upgrade(version::LATEST), &Native);
+    state.apply(state.index() + 1, &Entry::Upgrade(version::LATEST), &NativePlacement);
     let long = StreamId(1);
     let epoch = StreamEpoch(1);
     for chunk in Vec::from_iter(100..RUNS).chunks(1_000) {
@@ -200,14 +185,18 @@ fn benches(c: &mut Criterion) {
     }
     let again = Entry::Register(register(2, 200));
     group.bench_function("register", |b| {
-        b.iter_batched(|| state.clone(), |mut state| state.apply(9, &again, &Native), BatchSize::SmallInput)
+        b.iter_batched(
+            || state.clone(),
+            |mut state| state.apply(9, &again, &NativePlacement),
+            BatchSize::SmallInput,
+        )
     });
     group.finish();
 
     let mut group = c.benchmark_group("state");
     group.sample_size(10).warm_up_time(std::time::Duration::from_millis(200));
     group.measurement_time(std::time::Duration::from_millis(800));
-    state.apply(state.index() + 1, &Entry::Upgrade(version::LATEST), &Native);
+    state.apply(state.index() + 1, &Entry::Upgrade(version::LATEST), &NativePlacement);
     let bytes = snapshot::encode(&state);
     group.bench_function("view", |b| b.iter(|| state.view()));
     group.bench_function("digests", |b| b.iter(|| state.digests()));

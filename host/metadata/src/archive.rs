@@ -1,7 +1,7 @@
 //! What the archive needs to know about commands and the state. See `docs/design/archive.md`.
 
-use crate::command::{Command, Entry, Outcome};
-use crate::model::StreamId;
+use crate::command::{Command, Entry, Outcome, StreamRun};
+use crate::model::{ObjectKey, StreamId};
 use crate::state::State;
 use serde::{Deserialize, Serialize};
 
@@ -27,7 +27,9 @@ impl Command {
             }
             SetHealth { .. } | BoundLease { .. } | DropRuns { .. } | CommitLayered { .. } => false,
             Evict { .. } | Disown { .. } | Leave | Report { .. } | KeepLog { .. } => false,
-            Place { .. } | PlaceFirst { .. } | Open { .. } | Close { .. } | CloseWithRenewal { .. } => false,
+            Place { .. } | PlaceFirst { .. } | Open { .. } | Release { .. } | ReleaseWithRenewal { .. } => {
+                false
+            }
             Transfer { .. } | CompleteTransfer { .. } | CancelTransfer { .. } => false,
             Commit { .. } | Replace { .. } | Relocate { .. } | Forget { .. } | PruneArchive(_) => false,
             PlaceDecided { .. } | OpenChecked { .. } | TransferChecked { .. } => false,
@@ -36,6 +38,48 @@ impl Command {
             _ => true,
         }
     }
+
+    /// The data objects that this command links to streams. The store must have them before it is archived.
+    pub fn linked_objects(&self) -> Vec<ObjectKey> {
+        use Command::*;
+        // No wildcard, so that a new command cannot escape that check.
+        match self {
+            Commit { runs, .. } | CommitLayered { runs, .. } => runs.iter().flat_map(objects_of).collect(),
+            RecoverSession { streams, .. } | RecoverWithReasons { streams, .. } => {
+                streams.iter().flat_map(|stream| objects_of(&stream.run)).collect()
+            }
+            CreateStream(create)
+            | CreatePlaced(create)
+            | CreateWithClosing { create, .. }
+            | CreateOpened { create, .. } => Vec::from_iter(create.body.map(|run| run.object)),
+            Replace { run, .. } => vec![run.object],
+            Merge { runs } => runs.iter().map(|(_, _, run)| run.object).collect(),
+            Relocate { moved } => moved.iter().map(|moved| moved.to.object()).collect(),
+
+            // Nodes and sessions.
+            SetNode { .. } | RemoveNode { .. } | ReadmitNode { .. } | Report { .. } | Leave => vec![],
+            Evict { .. } | Disown { .. } | PruneSessions { .. } | KeepLog { .. } | Advertise { .. } => vec![],
+            SetHealth { .. } | BoundLease { .. } | UseWalStore(_) | SeeWalServer { .. } => vec![],
+            // Ownership.
+            Place { .. } | PlaceFirst { .. } | PlaceDecided { .. } | ResetPlacement => vec![],
+            Open { .. } | OpenChecked { .. } | Release { .. } | ReleaseWithRenewal { .. } => vec![],
+            Transfer { .. } | TransferChecked { .. } | SetAutoRebalance(_) => vec![],
+            CompleteTransfer { .. } | CancelTransfer { .. } | GiveUp { .. } | AcceptLoss { .. } => vec![],
+            // Deletion.
+            DeleteStream { .. } | Trim { .. } | DropRuns { .. } | SetRetention { .. } => vec![],
+            Forget { .. } | Erasure(_) | PruneArchive(_) | Pin(_) => vec![],
+            // Policies and settings.
+            PutPolicy { .. } | RefusePolicy { .. } | RemovePolicy { .. } | LimitFaults { .. } => vec![],
+            ActivatePolicy { .. } | ActivateConfigured { .. } | ActivateOnProbation { .. } => vec![],
+            ShadowPolicy { .. } | ShadowConfigured { .. } | RollBackPolicy { .. } => vec![],
+            EndProbation { .. } | SetDefaults { .. } | SetQuota { .. } | Subscribe(_) | Access(_) => vec![],
+        }
+    }
+}
+
+fn objects_of(run: &StreamRun) -> impl Iterator<Item = ObjectKey> + use<> {
+    let checkpoint = run.checkpoint.map(|checkpoint| checkpoint.object);
+    run.run.map(|run| run.object).into_iter().chain(checkpoint)
 }
 
 impl Entry {

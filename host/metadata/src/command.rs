@@ -62,6 +62,8 @@ pub struct Register {
 }
 
 /// A change to the cluster's state.
+///
+/// Some operations have several variants. Build and inspect those with the functions of `variants.rs`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Changes a node's operator settings.
@@ -83,7 +85,7 @@ pub enum Command {
         silent: bool,
     },
     /// Marks a replaced session that its node has not recovered. Its streams no longer count as placed on
-    /// that node, and become closed when they are recovered.
+    /// that node, and are released when they are recovered.
     Disown {
         /// The replaced session.
         session: Session,
@@ -110,7 +112,8 @@ pub enum Command {
         epoch: StreamEpoch,
     },
     /// Releases an open stream that is fully flushed.
-    Close {
+    #[serde(rename = "Close")]
+    Release {
         /// The stream.
         stream: StreamId,
         /// Its epoch.
@@ -140,7 +143,7 @@ pub enum Command {
         /// The next owner.
         target: NodeId,
     },
-    /// Ends a pending transfer whose stream is closed.
+    /// Ends a pending transfer whose stream is released.
     CompleteTransfer {
         /// The stream.
         stream: StreamId,
@@ -473,15 +476,16 @@ pub enum Command {
         /// Its timer and reason.
         closing: CloseOptions,
     },
-    /// `Close` for a stream with a close timer, which keeps running.
-    CloseWithRenewal {
+    /// `Release` for a stream with a close timer, which keeps running.
+    #[serde(rename = "CloseWithRenewal")]
+    ReleaseWithRenewal {
         /// The stream.
         stream: StreamId,
         /// Its epoch.
         epoch: StreamEpoch,
-        /// As in `Close`.
+        /// As in `Release`.
         end: Position,
-        /// As in `Close`.
+        /// As in `Release`.
         touched_ms: u64,
         /// The state of the timer.
         renewal: Renewal,
@@ -504,24 +508,6 @@ pub enum Command {
         /// Its timer.
         closing: CloseOptions,
     },
-}
-
-impl Command {
-    /// Whether apply may call the policy for this command.
-    pub fn calls_policy(&self) -> bool {
-        self.as_place().is_some()
-            || matches!(self, Command::CreatePlaced(_) | Command::CreateWithClosing { is_placed: true, .. })
-            || matches!(self, Command::CreateOpened { .. })
-    }
-
-    /// The stream and the cause, if this command leaves a placement to the policy.
-    pub fn as_place(&self) -> Option<(StreamId, PlacementCause)> {
-        match *self {
-            Command::Place { stream } => Some((stream, PlacementCause::Unknown)),
-            Command::PlaceFirst { stream, cause } => Some((stream, cause)),
-            _ => None,
-        }
-    }
 }
 
 /// The parameters of a new stream.
@@ -748,7 +734,7 @@ pub enum Rejection {
         /// The committed end.
         end: Position,
     },
-    /// A close whose tail is not the committed end.
+    /// A release whose tail is not the committed end.
     #[error("the tail is {tail}, the committed end is {end}")]
     NotFlushed {
         /// The tail in the command.

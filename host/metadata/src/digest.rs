@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 /// The two digests of a state: equal on nodes that applied the same log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Digests {
-    /// Covers sessions, epochs, opens and closes, ranges, transfers, ids and all other state that no policy
+    /// Covers sessions, epochs, opens and releases, ranges, transfers, ids and all other state that no policy
     /// decides.
     pub fencing: Digest,
     /// Covers stream placements, cached placement outcomes and the active policy.

@@ -3,7 +3,7 @@
 //! It uses no async, IO, clock, randomness or unordered iteration, so the same log produces the same state on
 //! every node.
 //!
-//! - `model.rs`, `command.rs`: data types and commands
+//! - `model.rs`, `command.rs`, `variants.rs`: data types, commands, and the choice among their stored variants
 //! - `state.rs`, `apply/`, `view.rs`: storage, rules and queries
 //! - `contents.rs`, `objects.rs`: runs and checkpoints, and the data objects that hold them
 //! - `erasure.rs`: the objects that may hold deleted data, and the deadline for erasing it
@@ -61,6 +61,7 @@ pub mod tenant;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+mod variants;
 pub mod version;
 mod view;
 mod wal_server;
@@ -90,6 +91,7 @@ pub use state::{State, Totals};
 pub use subscription::command::*;
 pub use subscription::glob;
 pub use subscription::model::*;
+pub use variants::InitialOwnership;
 pub use view::{Assigned, Effective, View};
 pub use wal_server::WalServer;
 pub use wal_store::{MAX_WAL_STORE_URL, WalStore};

@@ -137,8 +137,9 @@ pub enum Ownership {
     Placed(NodeId),
     /// The session has the stream open.
     Opened(Session),
-    /// Flushed and released by this node; any node may reopen it. Unrelated to `Stream-Closed`.
-    Closed(NodeId),
+    /// Flushed and released by this node; any node may reopen it.
+    #[serde(rename = "Closed")]
+    Released(NodeId),
     /// The policy refused every candidate. Holds the previous owner.
     Refused(Option<NodeId>),
 }

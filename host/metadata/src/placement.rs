@@ -67,29 +67,32 @@ pub trait Placement: Send + Sync {
     /// node-local conditions.
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict;
 
-    /// The optional inputs that a configuration uses. A wrapper must forward this method.
-    fn inputs(&self, _policy: Digest, _config: &Config) -> Inputs {
-        Inputs::default()
-    }
+    /// The optional inputs that a configuration uses.
+    fn inputs(&self, policy: Digest, config: &Config) -> Inputs;
 
-    /// Names a stream's group. If that fails, the error is the verdict to use for the stream's placement. A wrapper
-    /// must forward this method.
-    fn group(&self, _request: &GroupRequest<'_>) -> Result<Option<Arc<str>>, Verdict> {
-        Ok(None)
-    }
+    /// Names a stream's group. If that fails, the error is the verdict to use for the stream's placement.
+    fn group(&self, request: &GroupRequest<'_>) -> Result<Option<Arc<str>>, Verdict>;
 
-    /// Called while `PutPolicy` is applied, with a component that `decide` may need from now on. Any later
-    /// notification could be too late during log replay, because a `Place` in the same batch may need it.
+    /// Fingerprint of the engine that `decide` runs on.
+    fn engine(&self) -> Digest;
+
+    /// Where the notifications about these calls go. `&()` ignores them.
+    fn observer(&self) -> &dyn PlacementObserver;
+}
+
+/// Receives notifications for node-local bookkeeping. They have no effect on the state, and must return quickly.
+pub trait PlacementObserver {
+    /// Called while `PutPolicy` is applied, with a component that a placement may need from now on. Any
+    /// later notification could be too late during log replay, because a `Place` in the same batch may need it.
     fn arrived(&self, _policy: Digest, _component: &Bytes) {}
 
-    /// The policy chose a node that is not a candidate. Counted by the implementation.
-    fn not_a_candidate(&self, policy: Digest, named: NodeId);
+    /// The policy chose a node that is not a candidate.
+    fn not_a_candidate(&self, _policy: Digest, _named: NodeId) {}
 
-    /// The policy was skipped because it keeps failing. Counted by the implementation.
+    /// The policy was skipped because it keeps failing.
     fn suspended(&self, _policy: Digest) {}
 
-    /// Called while `Place` is applied, whenever a stream gets an owner, with the state in which it was
-    /// chosen. It is for node-local bookkeeping, has no effect on the state and must return quickly.
+    /// Called while `Place` is applied, whenever a stream gets an owner, with the state in which it was chosen.
     fn placed(
         &self,
         _state: &State,
@@ -101,10 +104,33 @@ pub trait Placement: Send + Sync {
     ) {
     }
 
-    /// Called when a placement, transfer or refusal has entered a stream's history. Like `placed`, it is for
-    /// node-local bookkeeping.
+    /// Called when a placement, transfer or refusal has entered a stream's history.
     fn decided(&self, _state: &State, _stream: StreamId, _proposer: NodeId) {}
+}
 
-    /// Fingerprint of the engine that `decide` runs on.
-    fn engine(&self) -> Digest;
+impl PlacementObserver for () {}
+
+/// Leaves every placement to the native rule, without running a policy.
+pub struct NativePlacement;
+
+impl Placement for NativePlacement {
+    fn decide(&self, _: &PlaceRequest<'_>) -> Verdict {
+        Verdict::NoPreference("".into())
+    }
+
+    fn inputs(&self, _: Digest, _: &Config) -> Inputs {
+        Inputs::default()
+    }
+
+    fn group(&self, _: &GroupRequest<'_>) -> Result<Option<Arc<str>>, Verdict> {
+        Ok(None)
+    }
+
+    fn engine(&self) -> Digest {
+        Digest::BUILTIN
+    }
+
+    fn observer(&self) -> &dyn PlacementObserver {
+        &()
+    }
 }

@@ -151,7 +151,7 @@ pub struct Retired {
 }
 
 impl Retired {
-    /// Whether streams that are open in it count as placed on its node, not as closed.
+    /// Whether streams that are open in it count as placed on its node, not as released.
     pub fn keeps_streams(&self) -> bool {
         self.why == RetiredBy::Replaced && !self.disowned
     }

@@ -156,13 +156,13 @@ pub struct Totals {
     /// Open, including in ended sessions that await recovery.
     pub opened: u64,
     /// Flushed and released.
-    pub closed: u64,
+    pub released: u64,
 }
 
 impl Totals {
     /// All streams.
     pub fn total(&self) -> u64 {
-        self.unplaced + self.placed + self.opened + self.closed
+        self.unplaced + self.placed + self.opened + self.released
     }
 
     fn of(&mut self, ownership: Ownership) -> &mut u64 {
@@ -170,7 +170,7 @@ impl Totals {
             Ownership::Unplaced | Ownership::Refused(_) => &mut self.unplaced,
             Ownership::Placed(_) => &mut self.placed,
             Ownership::Opened(_) => &mut self.opened,
-            Ownership::Closed(_) => &mut self.closed,
+            Ownership::Released(_) => &mut self.released,
         }
     }
 }
@@ -493,7 +493,7 @@ impl Derived {
             Ownership::Refused(_) => {
                 self.refused.insert(id);
             }
-            Ownership::Unplaced | Ownership::Closed(_) => {}
+            Ownership::Unplaced | Ownership::Released(_) => {}
         }
     }
 
@@ -505,7 +505,7 @@ impl Derived {
             Ownership::Refused(_) => {
                 self.refused.remove(&id);
             }
-            Ownership::Unplaced | Ownership::Closed(_) => {}
+            Ownership::Unplaced | Ownership::Released(_) => {}
         }
     }
 

@@ -11,17 +11,25 @@ use std::time::Duration;
 /// The eviction timeout of test sessions.
 pub const EVICT_AFTER: Duration = Duration::from_secs(3);
 
-/// The built-in rule.
-pub struct Native;
+/// Completes an `impl Placement` that has no optional inputs, groups or observer.
+#[macro_export]
+macro_rules! plain_placement {
+    () => {
+        fn inputs(&self, _: $crate::Digest, _: &$crate::decision::Config) -> $crate::decision::Inputs {
+            Default::default()
+        }
 
-impl Placement for Native {
-    fn decide(&self, _: &PlaceRequest<'_>) -> Verdict {
-        Verdict::NoPreference("".into())
-    }
-    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
-    fn engine(&self) -> Digest {
-        Digest::BUILTIN
-    }
+        fn group(
+            &self,
+            _: &$crate::decision::GroupRequest<'_>,
+        ) -> Result<Option<std::sync::Arc<str>>, $crate::decision::Verdict> {
+            Ok(None)
+        }
+
+        fn observer(&self) -> &dyn $crate::PlacementObserver {
+            &()
+        }
+    };
 }
 
 /// Asks a policy without a configuration where a stream goes at its first use.
@@ -61,7 +69,7 @@ pub fn lock(inode: u64) -> LockIdentity {
 impl Cluster {
     pub fn apply(&mut self, entry: Entry) -> Vec<Outcome> {
         self.index += 1;
-        self.state.apply(self.index, &entry, &Native)
+        self.state.apply(self.index, &entry, &NativePlacement)
     }
 
     pub fn register(&mut self, session: Session) {

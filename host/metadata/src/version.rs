@@ -76,7 +76,7 @@ impl Command {
             | DeleteStream { .. }
             | Place { .. }
             | Open { .. }
-            | Close { .. }
+            | Release { .. }
             | Commit { .. }
             | Transfer { .. }
             | CompleteTransfer { .. }
@@ -120,7 +120,7 @@ impl Command {
             CommitLayered { added, .. } if !is_default(added) => V20,
             DropRuns { .. } | CommitLayered { .. } | Erasure(_) => V18,
             CreatePlaced(_) => V19,
-            CreateWithClosing { .. } | CloseWithRenewal { .. } | RecoverWithReasons { .. } => V20,
+            CreateWithClosing { .. } | ReleaseWithRenewal { .. } | RecoverWithReasons { .. } => V20,
             CreateOpened { .. } => V20,
         }
     }

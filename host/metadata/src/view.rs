@@ -45,7 +45,7 @@ pub enum Effective {
     Transferring(Transfer),
     /// Released, or its owner was evicted. Any node may open it once any pending recovery is done, with or
     /// without placing it first.
-    Closed(NodeId),
+    Released(NodeId),
 }
 
 /// The number of streams that a node has, for drains and status output.
@@ -353,7 +353,7 @@ impl State {
         }
         match stream.ownership {
             Ownership::Unplaced | Ownership::Refused(_) => Effective::Unplaced,
-            Ownership::Closed(node) => Effective::Closed(node),
+            Ownership::Released(node) => Effective::Released(node),
             Ownership::Placed(node) if self.placement_holds(node) && self.is_approved(stream.id, node) => {
                 Effective::Placed(node)
             }
@@ -363,7 +363,7 @@ impl State {
                 Some(ended) if ended.keeps_streams() && self.session_of(session.node).is_some() => {
                     Effective::Placed(session.node)
                 }
-                Some(_) => Effective::Closed(session.node),
+                Some(_) => Effective::Released(session.node),
             },
         }
     }

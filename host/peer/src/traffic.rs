@@ -28,7 +28,7 @@ pub fn owner_of(view: &View, stream: &Stream) -> Option<NodeId> {
         Effective::Placed(node) => Some(node),
         Effective::Opened(session) => Some(session.node),
         Effective::Transferring(transfer) => Some(transfer.target),
-        Effective::Unregistered | Effective::Unplaced | Effective::Closed(_) => None,
+        Effective::Unregistered | Effective::Unplaced | Effective::Released(_) => None,
     }
 }
 

@@ -158,14 +158,9 @@ impl From<CheckFailure> for CheckError {
 }
 
 /// Validates a component for a cluster of `nodes` nodes. With a configuration, it also makes the checks of an
-/// activation. Blocks while it compiles.
-pub fn check(component: &[u8], config: Option<&Config>, nodes: usize) -> Result<Report, CheckError> {
-    validate(component, &compile_pushed(component)?, config, nodes, None, &|| true)
-}
-
-/// Like [`check`], and measures a placement, unless the policy lacks its configuration. What the policy prints goes
-/// to `console`.
-pub fn check_with_cost(
+/// activation. Measures a placement too, unless the policy lacks its configuration. What the policy prints goes to
+/// `console`. Blocks while it compiles.
+pub fn check(
     component: &[u8],
     config: Option<&Config>,
     nodes: usize,

@@ -162,6 +162,7 @@ mod tests {
             assert!(text.parse::<FuelBudget>().unwrap_err().contains("from 1 to 64"), "{text}");
         }
         let excessive = FuelBudget(65).apply_to(crate::builtin().1).unwrap();
-        assert!(crate::check(&excessive, None, 1).unwrap_err().to_string().contains("from 1 to 64"));
+        let checked = crate::check(&excessive, None, 1, None, &*headwater_env::Env::real().clock);
+        assert!(checked.unwrap_err().to_string().contains("from 1 to 64"));
     }
 }

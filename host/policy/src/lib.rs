@@ -50,7 +50,7 @@ mod trial;
 mod validation;
 
 pub use bindings::VERSIONS as INTERFACE_VERSIONS;
-pub use check::{CheckError, Description, Report, check, check_with_cost};
+pub use check::{CheckError, Description, Report, check};
 pub use code::{CompilationCache, compiler, limit_compiler_memory};
 pub use console::Console;
 pub use cost::Cost;

@@ -3,9 +3,15 @@
 use super::*;
 use crate::routing::{Operation, Ownership};
 use crate::{Action, Decision, RouteOutcome, RouteRequest};
+use headwater_env::Env;
 use headwater_metadata::decision::{Settings, Verdict};
 use headwater_metadata::testing::first_use;
 use headwater_metadata::{Candidate, Placement, StreamId, Subject};
+
+pub(super) fn check(component: &[u8], config: Option<&Config>, nodes: usize) -> Result<Report, CheckError> {
+    let (report, _) = crate::check(component, config, nodes, None, &*Env::real().clock)?;
+    Ok(report)
+}
 
 fn policies() -> Policies {
     Policies::new(Options::default()).expect("engines")
@@ -78,7 +84,7 @@ fn the_built_in_policy_places_and_routes() {
 
 #[test]
 fn the_built_in_policy_passes_the_check() {
-    let report = crate::check(builtin().1, None, 3).expect("accepted");
+    let report = check(builtin().1, None, 3).expect("accepted");
     assert_eq!(report.description.name, "least-ratio");
     assert!(report.place_fuel > 0 && report.route_fuel > 0);
 }

@@ -2,14 +2,14 @@
 //! and other policies and instances must be unaffected.
 
 use bytes::Bytes;
-use headwater_env::{BoxFuture, Clock};
+use headwater_env::{BoxFuture, Clock, Env};
 use headwater_guest_build::hostile::{Deed, Entry, When, component, hostile, module, world};
 use headwater_metadata::decision::{Config, Context, Settings, Trigger, Verdict};
 use headwater_metadata::testing::first_use;
-use headwater_metadata::{Candidate, Digest, NodeId, Placement, StreamId, Subject};
+use headwater_metadata::{Candidate, Digest, NodeId, PlacementObserver, StreamId, Subject};
 use headwater_policy::{
     Action, Cause, CheckError, Decision, MAX_COMPONENT_BYTES, Operation, Options, Ownership, Planner,
-    Policies, RouteOutcome, RouteRequest, Trial, all_is_metered, builtin, check, digest_of,
+    Policies, Report, RouteOutcome, RouteRequest, Trial, all_is_metered, builtin, digest_of,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,6 +26,11 @@ const DEEDS: [(Deed, Cause); 8] = [
     (Deed::BadResult, Cause::Trap),
     (Deed::BadPointer, Cause::Trap),
 ];
+
+fn check(component: &[u8], config: Option<&Config>, nodes: usize) -> Result<Report, CheckError> {
+    let (report, _) = headwater_policy::check(component, config, nodes, None, &*Env::real().clock)?;
+    Ok(report)
+}
 
 /// A routing call runs out of fuel before it can allocate all memory.
 fn routing_cause(deed: Deed, cause: Cause) -> Cause {

@@ -8,7 +8,8 @@
 mod native;
 
 use bytes::Bytes;
-use headwater_guest_build::{Manifest, Workspace, differences, sha256};
+use headwater_env::Env;
+use headwater_guest_build::{Manifest, Workspace, differences};
 use headwater_metadata::NodeId;
 use headwater_metadata::decision::{Settings, Verdict};
 use headwater_metadata::testing::first_use;
@@ -90,7 +91,7 @@ fn components_match_their_native_builds() {
     let workspace = Workspace::default();
     for name in workspace.policies().expect("policies") {
         let component = std::fs::read(workspace.component(&name)).expect("prebuilt");
-        let report = check(&component, None, 10).expect("accepted");
+        let (report, _) = check(&component, None, 10, None, &*Env::real().clock).expect("accepted");
         assert_eq!(report.description.name, name);
         let (version, interfaces) = match name.as_str() {
             "locality" | "pack" | "probe" | "rules" => {
@@ -110,7 +111,8 @@ fn components_match_their_native_builds() {
 fn c_policy_matches_the_native_rule() {
     let workspace = Workspace::default();
     let component = std::fs::read(workspace.component("least-ratio-c")).expect("prebuilt");
-    assert_eq!(check(&component, None, 100).expect("accepted").description.name, "least-ratio-c");
+    let (report, _) = check(&component, None, 100, None, &*Env::real().clock).expect("accepted");
+    assert_eq!(report.description.name, "least-ratio-c");
     decide_alike::<LeastRatio>(&component);
 }
 

@@ -13,7 +13,6 @@ use crate::metadata::Metadata;
 use crate::types::point;
 use crate::wire;
 use futures_util::future::OptionFuture;
-use headwater_env::BoxFuture;
 use headwater_metadata::version::V15;
 use headwater_metadata::{Digest, Entry, LogPoint, Session, StreamId};
 use headwater_node_transport::Lane;
@@ -21,8 +20,8 @@ use openraft::entry::RaftEntry;
 use openraft::{EntryPayload, RaftLogReader};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -45,14 +44,9 @@ const MAX_DEFERRED: usize = 64;
 #[error("timed out archiving metadata in the shared store: {0}")]
 pub struct NotArchived(String);
 
-/// Fails unless the archive in the store reaches an index.
-type Confirmation = Box<dyn Fn(u64) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
-
 /// The progress of the archive, as known to this member.
 #[derive(Default)]
 pub(crate) struct ArchiveProgress {
-    has_archiver: AtomicBool,
-    confirmation: OnceLock<Confirmation>,
     requested: watch::Sender<u64>,
     archived: watch::Sender<u64>,
     /// Indexes to archive without haste, and the time of each request. Both ascend.
@@ -152,20 +146,12 @@ pub(crate) async fn handle_archive(core: &Core, index: u64) -> Result<u64, Strin
 
 impl Metadata {
     /// Waits until the archive in the shared store covers `index`, which must be committed. Returns immediately
-    /// before the cluster is finalized, or if this member has no archiver.
+    /// before cluster version 15, which has no archive.
     pub async fn archive(&self, index: u64) -> Result<(), NotArchived> {
         if self.archived() >= index || !self.waits_for_archive() {
             return Ok(());
         }
         wait(&self.core, index).await.map(drop)
-    }
-
-    /// Fails if the store has gone back in time, so that its archive no longer covers an archived index.
-    pub async fn confirm_archived(&self, index: u64) -> Result<(), String> {
-        match self.core.archive.confirmation.get() {
-            Some(confirm) if self.waits_for_archive() => confirm(index).await,
-            _ => Ok(()),
-        }
     }
 
     /// Like [`Metadata::archive`], but the session's WAL suffices. Must not justify a deletion.
@@ -228,7 +214,7 @@ impl Metadata {
         headwater_env::fail_point_blocking!("bug.skip_archive", {
             return false;
         });
-        self.core.archive.has_archiver.load(Ordering::Relaxed) && self.view().version() >= V15
+        self.core.settings.has_archive && self.view().version() >= V15
     }
 
     /// The highest index that this member knows to be archived.
@@ -246,8 +232,7 @@ impl Metadata {
     /// How many log entries the archive is behind the last change that a client could observe. 0 unless this
     /// member is the leader, since followers learn of progress only when they wait for it.
     pub fn archive_lag(&self) -> u64 {
-        let has_archiver = self.core.archive.has_archiver.load(Ordering::Relaxed);
-        if !has_archiver || !self.core.is_leader() || self.view().version() < V15 {
+        if !self.core.settings.has_archive || !self.core.is_leader() || self.view().version() < V15 {
             return 0;
         }
         self.core.published.observable().saturating_sub(self.archived())
@@ -263,9 +248,8 @@ impl Metadata {
         &self.core.archive.snapshots
     }
 
-    /// Declares that an archiver serves this member, and returns its side of the connection.
-    pub fn attach_archiver(&self) -> ArchiveSource {
-        self.core.archive.has_archiver.store(true, Ordering::Relaxed);
+    /// The archiver's side of the connection.
+    pub fn archive_source(&self) -> ArchiveSource {
         ArchiveSource(self.core.clone())
     }
 }
@@ -325,14 +309,6 @@ impl ArchiveSource {
                 Some(()) = OptionFuture::from(delay) => {}
             }
         }
-    }
-
-    /// Sets how [`Metadata::confirm_archived`] reads the store. Only the first call counts.
-    pub fn confirm_with(
-        &self,
-        confirm: impl Fn(u64) -> BoxFuture<'static, Result<(), String>> + Send + Sync + 'static,
-    ) {
-        let _ = self.0.archive.confirmation.set(Box::new(confirm));
     }
 
     /// Releases the callers that wait for an index up to `index`.

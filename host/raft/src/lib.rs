@@ -30,7 +30,6 @@ mod health;
 mod liveness;
 mod log;
 mod log_store;
-mod measurements;
 mod membership;
 mod metadata;
 mod peer;

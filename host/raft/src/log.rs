@@ -21,48 +21,26 @@ pub trait Log: Send + Sync + 'static {
     fn barrier(&self) -> BoxFuture<'_, Result<(), Unavailable>>;
     /// Why the session ended.
     fn session_end(&self) -> watch::Receiver<Option<RetiredBy>>;
-    /// Waits until the metadata archive, if there is one, covers a committed index.
-    fn archive(&self, _index: u64) -> BoxFuture<'_, Result<(), NotArchived>> {
-        Box::pin(async { Ok(()) })
-    }
-    /// Fails if the store has gone back in time, so that its archive no longer covers an archived index.
-    fn confirm_archived(&self, _index: u64) -> BoxFuture<'_, Result<(), String>> {
-        Box::pin(async { Ok(()) })
-    }
+    /// Waits until the metadata archive covers a committed index.
+    fn archive(&self, index: u64) -> BoxFuture<'_, Result<(), NotArchived>>;
     /// Like [`Log::archive`], but the session's separate WAL store suffices. Must not justify a deletion.
-    fn make_restorable(&self, index: u64) -> BoxFuture<'_, Result<(), NotArchived>> {
-        self.archive(index)
-    }
+    fn make_restorable(&self, index: u64) -> BoxFuture<'_, Result<(), NotArchived>>;
     /// Waits until a restore can adopt the first open, by `session`, of the stream with this offset lineage.
-    fn archive_creation(&self, _id: StreamId, _session: Session) -> BoxFuture<'_, Result<(), NotArchived>> {
-        self.archive(self.view().index())
-    }
+    fn archive_creation(&self, id: StreamId, session: Session) -> BoxFuture<'_, Result<(), NotArchived>>;
     /// Has a committed index archived within about a second.
-    fn archive_later(&self, _index: u64) {}
+    fn archive_later(&self, index: u64);
     /// Waits until all observable changes in the local view are restorable.
-    fn archive_observable(&self) -> BoxFuture<'_, Result<(), NotArchived>> {
-        Box::pin(async { Ok(()) })
-    }
+    fn archive_observable(&self) -> BoxFuture<'_, Result<(), NotArchived>>;
     /// Whether the creation of a stream or offset lineage is known to be restorable.
-    fn is_archived(&self, _id: StreamId) -> bool {
-        false
-    }
+    fn is_archived(&self, id: StreamId) -> bool;
     /// The unreachable voters, if they prevent a quorum.
-    fn no_quorum(&self) -> Option<NoQuorum> {
-        None
-    }
+    fn no_quorum(&self) -> Option<NoQuorum>;
     /// How long this node has been unable to reach a session. `None` if it can.
-    fn unreachable_for(&self, _session: Session) -> Option<Duration> {
-        None
-    }
+    fn unreachable_for(&self, session: Session) -> Option<Duration>;
     /// Whether clients should use another node, because this one cannot reach part of the cluster.
-    fn is_cut_off(&self) -> bool {
-        false
-    }
+    fn is_cut_off(&self) -> bool;
     /// Whether no other process can be serving in place of a single node. Read barriers wait for that.
-    fn holds_generation(&self) -> bool {
-        true
-    }
+    fn holds_generation(&self) -> bool;
 }
 
 impl Log for Metadata {
@@ -92,10 +70,6 @@ impl Log for Metadata {
 
     fn archive(&self, index: u64) -> BoxFuture<'_, Result<(), NotArchived>> {
         Box::pin(Metadata::archive(self, index))
-    }
-
-    fn confirm_archived(&self, index: u64) -> BoxFuture<'_, Result<(), String>> {
-        Box::pin(Metadata::confirm_archived(self, index))
     }
 
     fn make_restorable(&self, index: u64) -> BoxFuture<'_, Result<(), NotArchived>> {

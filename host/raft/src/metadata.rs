@@ -212,8 +212,7 @@ impl Metadata {
         spawn_critical("raft-monitor", watch_raft(core.clone()));
         spawn_critical("raft-heartbeat", timing::heartbeat_loop(core.clone()));
         spawn_critical("snapshot", keep_replays_short(core.clone()));
-        let has_archive = self.dir.lock().as_ref().is_some_and(|dir| dir.archive.is_some());
-        spawn_critical("log-purge", purge::run(core.clone(), has_archive));
+        spawn_critical("log-purge", purge::run(core.clone()));
         spawn_critical("stream-cache", cache::run(core.clone(), flushed));
         spawn_critical("catch-up", catch_up(core.clone()));
 
@@ -464,6 +463,7 @@ impl Metadata {
             peers: core.transport.book().all(),
             fatal: core.fatal.get().map(|fatal| fatal.to_string()),
             behind: core.behind(),
+            proposal_latency: core.proposal_latency.snapshot(),
             counters: core.counters.snapshot().plus_transport(core.transport.counters()),
         }
     }

@@ -18,7 +18,7 @@ const MAX_LAG_SNAPSHOTS: u64 = 10;
 const LARGE_SNAPSHOT_BYTES: u64 = 64 << 20;
 
 /// Compacts the log until shutdown.
-pub(crate) async fn run(core: Arc<Core>, has_archive: bool) {
+pub(crate) async fn run(core: Arc<Core>) {
     let mut archived = core.archive.watch_archived();
     let mut metrics = core.raft.metrics();
     let mut stop = core.stop.subscribe();
@@ -37,7 +37,8 @@ pub(crate) async fn run(core: Arc<Core>, has_archive: bool) {
         }
 
         let mut upto = purge_point(&metrics.borrow_watched(), &core);
-        let is_held = has_archive && upto > *archived.borrow_and_update() && keeps_unarchived(&core);
+        let is_held =
+            core.settings.has_archive && upto > *archived.borrow_and_update() && keeps_unarchived(&core);
         if is_held {
             // The limit keeps a long outage of the store from filling the disk.
             let overdue = core.log.beyond(covered, core.settings.snapshot_bytes);

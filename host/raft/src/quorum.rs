@@ -5,7 +5,7 @@ use crate::dir::Member;
 use crate::{Metadata, barrier, membership, upgrade};
 use futures_util::future::join_all;
 use headwater_metadata::NodeId;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,6 +74,29 @@ impl Metadata {
     pub fn no_quorum(&self) -> Option<NoQuorum> {
         let missing = self.core.quorum.lock().missing.clone();
         missing.filter(|_| !self.core.has_quorum())
+    }
+
+    /// Whether each peer that this member is in regular contact with responds. Sends nothing.
+    ///
+    /// The leader knows this for all members. A follower knows it for the leader, and for the voters whose
+    /// absence prevents a quorum.
+    pub fn peer_reachability(&self) -> BTreeMap<NodeId, bool> {
+        let core = &self.core;
+        let (voters, learners) = membership::list(core);
+        let leader = core.leader();
+        let window = core.settings.raft_heartbeat * MAX_MISSED_HEARTBEATS;
+        let missing = self.no_quorum().into_iter().flat_map(|missing| missing.0);
+        let mut peers: BTreeMap<_, _> = missing.map(|node| (node, false)).collect();
+        for peer in voters.iter().chain(&learners).filter(|peer| peer.node != core.me.node) {
+            let is_reachable = match leader {
+                Some(leader) if leader == core.me.member => core.client.responded_within(peer.member, window),
+                Some(leader) if leader == peer.member => core.has_leader(),
+                _ => continue,
+            };
+            // A node has two members while the one with its lost data directory is being replaced.
+            *peers.entry(peer.node).or_default() |= is_reachable;
+        }
+        peers
     }
 
     /// Whether all voters run and still elect no leader, so that starting another node cannot help.

@@ -47,6 +47,8 @@ pub struct Settings {
     /// Watermark: an entry known to have been committed. A member behind it does not lead, because it was
     /// restored from an old copy or is still catching up.
     pub reached: Option<LogPoint>,
+    /// Whether callers wait for the metadata archive. Only tests without a store turn this off.
+    pub has_archive: bool,
 }
 
 /// The Raft heartbeat interval for an eviction timeout. Leader failover takes about as long as an eviction;
@@ -77,6 +79,7 @@ impl Settings {
             entry_limit: 10 << 20,
             raft_heartbeat: Duration::from_millis(100),
             reached: None,
+            has_archive: true,
         }
     }
 }

@@ -3,6 +3,7 @@
 use crate::counters::CounterSnapshot;
 use crate::dir::Member;
 use crate::error::Behind;
+use headwater_env::HistogramSnapshot;
 use headwater_node_transport::{ClusterId, Peer};
 
 /// The status of a Raft member.
@@ -38,6 +39,8 @@ pub struct Status {
     pub fatal: Option<String>,
     /// Why the member is waiting for a peer with a longer log.
     pub behind: Option<Behind>,
+    /// The time from queuing a command until its outcome or its timeout.
+    pub proposal_latency: HistogramSnapshot,
     /// The member's counters.
     pub counters: CounterSnapshot,
 }

@@ -18,9 +18,9 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use futures_util::future::join_all;
 use headwater_env::Env;
 use headwater_metadata::{Epoch, NodeId, Session, State};
-use headwater_node_archive::{Archive, ArchiveError, latest_generation};
+use headwater_node_archive::{Archive, ArchiveError, PinnedArchive, latest_generation};
 use headwater_raft::{ClusterId, DataDir, DirError, PeerProbe, probe_peer};
-use headwater_store::{Generation, Store, StoreError, Stores};
+use headwater_store::{Generation, Pinned, Store, StoreError, Stores};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -46,7 +46,7 @@ pub struct RestoreOptions {
 /// A restore that has passed its checks and has changed nothing yet.
 pub struct Restore {
     env: Env,
-    store: Store,
+    store: Pinned,
     options: RestoreOptions,
     /// The generation to replace, or `None` for a backup.
     previous: Option<Generation>,
@@ -69,7 +69,6 @@ impl Restore {
 
         // The plan is made from one database server's contents.
         let store = stores.main.pinned().await?;
-        let stores = stores.with_main(store.clone());
         let previous = latest_generation(&store).await?;
         let state = match previous {
             Some(generation) => {
@@ -84,19 +83,19 @@ impl Restore {
                 backup.context("the store holds neither a cluster nor a backup; check --store")?
             }
         };
-        Restore::with_state(env, &stores, options, previous, state, progress).await
+        Restore::with_state(env, store, &stores, options, previous, state, progress).await
     }
 
     async fn with_state(
         env: Env,
+        store: Pinned,
         stores: &Stores,
         options: RestoreOptions,
         previous: Option<Generation>,
         state: State,
         progress: Progress<'_>,
     ) -> Result<Restore> {
-        let store = stores.main.clone();
-        let mut wals = Wals::open(stores, &state).await;
+        let mut wals = Wals::open(&stores.with_main(&store), &state).await;
         if let Some(generation) = previous {
             progress("checking the write-ahead logs");
             wals.check(&archive_of(&store, generation), &state).await?;
@@ -182,7 +181,7 @@ impl Restore {
         if let Some(generation) = self.previous {
             // The nodes may have returned while the operator was confirming.
             check_no_quorum(&self.env, &self.store, generation, &self.options.secret).await?;
-            let archive = archive_of(&self.store, generation);
+            let archive = pinned_archive_of(&self.store, generation);
             archive.supersede().await?;
             loss = self.fence(&archive, progress).await?;
         } else {
@@ -208,7 +207,7 @@ impl Restore {
     }
 
     /// Seals the archive and the WALs of a superseded cluster, and advances to its final state.
-    async fn fence(&mut self, archive: &Archive, progress: Progress<'_>) -> Result<Loss> {
+    async fn fence(&mut self, archive: &PinnedArchive, progress: Progress<'_>) -> Result<Loss> {
         progress("fencing the old cluster");
         let planned = std::mem::take(&mut self.state);
         // Only now are the sessions and their trim points final.
@@ -227,14 +226,14 @@ impl Restore {
 
 /// Writes the archive and the data directory of a generation that is not claimed yet.
 async fn write_generation(
-    store: &Store,
+    store: &Pinned,
     generation: Generation,
     state: State,
     mut dir: DataDir,
     progress: Progress<'_>,
 ) -> Result<DataDir> {
     progress("writing the new archive");
-    archive_of(store, generation).initialize(&state).await?;
+    pinned_archive_of(store, generation).initialize(&state).await?;
     progress("writing the data directory");
     let seed = move || dir.seed(ClusterId(generation.cluster), &state).map(|()| dir);
     Ok(store.env().blocking(seed).await?)
@@ -254,6 +253,10 @@ fn accepted_loss(wals: &Wals, state: &State, is_allowed: bool, status: &str) -> 
 
 fn archive_of(store: &Store, generation: Generation) -> Archive {
     Archive::new(&store.scoped_to(generation.cluster), ClusterId(generation.cluster))
+}
+
+fn pinned_archive_of(store: &Pinned, generation: Generation) -> PinnedArchive {
+    archive_of(store, generation).through(store.scoped_to(generation.cluster))
 }
 
 fn with_remedy(error: ArchiveError) -> anyhow::Error {

@@ -107,7 +107,7 @@ impl Probe {
 
     /// Deletes the probe of a standby that is gone.
     pub async fn delete(store: &Store) -> Result<(), StoreError> {
-        store.delete_objects(&[Path::from(PROBE)]).await
+        store.on_any_server().delete_objects(&[Path::from(PROBE)]).await
     }
 }
 

@@ -124,6 +124,6 @@ impl Starts {
         if keys.is_empty() {
             return Ok(());
         }
-        store.delete_objects(&keys).await
+        store.on_any_server().delete_objects(&keys).await
     }
 }

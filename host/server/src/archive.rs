@@ -6,9 +6,11 @@ use crate::store_probe::retry;
 use crate::{Components, NodeError};
 use headwater_env::{BoxFuture, Env};
 use headwater_metadata::LogPoint;
+use headwater_metadata::version::V15;
 use headwater_node_archive::{Archive, ArchiveError, Archiver, WalPlace, log_recent};
 use headwater_node_recovery::auto;
-use headwater_raft::{ClusterId, StartError};
+use headwater_node_stream::Deleter;
+use headwater_raft::{ClusterId, Metadata, StartError};
 use headwater_store::{Store, Wal};
 use std::path::Path;
 use std::sync::Arc;
@@ -53,6 +55,24 @@ pub async fn clean_up(parts: Arc<Components>) {
         );
         parts.env.clock.sleep(CLEANUP_RETRY_DELAY).await;
     }
+}
+
+/// The guard of the node's deletions, which checks this archive.
+pub fn deleter(metadata: &Metadata, archive: &Archive) -> Deleter {
+    let store = archive.store().clone();
+    let archive = archive.clone();
+    let log = metadata.clone();
+
+    Deleter::new(Arc::new(metadata.clone()), store, move |index| {
+        let archive = archive.clone();
+        let has_archive = log.view().version() >= V15;
+        Box::pin(async move {
+            if has_archive {
+                archive.confirm(index).await?;
+            }
+            Ok(())
+        })
+    })
 }
 
 /// `--wal-interval`, or the default of the WAL's store.

@@ -8,10 +8,10 @@ use headwater_env::Env;
 use headwater_metadata::{LockIdentity, NodeId, NodeInfo, Session, View};
 use headwater_node_admin::{AdminState, Diagnosis, DiagnosisSources, Notices};
 use headwater_node_api::Phase;
-use headwater_node_control::{Controller, Movement, Rebalance};
+use headwater_node_control::{CollectionOutages, Controller, Erasures, Movement, Rebalance};
 use headwater_node_http::Frontend;
 use headwater_node_peer::PeerClient;
-use headwater_node_stream::Streams;
+use headwater_node_stream::{Deleter, Streams};
 use headwater_node_subscriptions::Subscriptions;
 use headwater_node_tls::Certificate;
 use headwater_node_transport::Resolver;
@@ -35,6 +35,8 @@ pub struct Components {
     pub policies: Arc<Policies>,
     /// The shared store and the WAL store.
     pub stores: Stores,
+    /// Guards deletions from them.
+    pub deleter: Deleter,
     /// The node's lifecycle phase.
     pub phase: watch::Sender<Phase>,
     /// The streams of the current session. `None` between sessions.
@@ -43,6 +45,10 @@ pub struct Components {
     pub movement: Arc<Movement>,
     /// Progress of the rebalance started on this node.
     pub rebalance: Rebalance,
+    /// Progress of erasures.
+    pub erasures: Arc<Erasures>,
+    /// Failures of garbage collection.
+    pub collection: Arc<CollectionOutages>,
     /// Handles client requests.
     pub frontend: Frontend,
     /// The subscription service.
@@ -76,9 +82,12 @@ impl Components {
             env: self.env.clone(),
             metadata: self.metadata.clone(),
             stores: self.stores.clone(),
+            deleter: self.deleter.clone(),
             policies: self.policies.clone(),
             peers: self.peer_client(),
             movement: self.movement.clone(),
+            erasures: self.erasures.clone(),
+            collection: self.collection.clone(),
             rebalance: self.rebalance.clone(),
         })
     }
@@ -94,6 +103,8 @@ impl Components {
             phase: self.phase.subscribe(),
             streams: self.streams.clone(),
             movement: self.movement.clone(),
+            erasures: self.erasures.clone(),
+            collection: self.collection.clone(),
             frontend: self.frontend.clone(),
             certificates: self.certificates.clone(),
             resolver: self.resolver.clone(),

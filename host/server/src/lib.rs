@@ -85,6 +85,9 @@ pub enum NodeError {
     /// Bootstrapping or joining failed.
     #[error(transparent)]
     Belong(#[from] BootstrapError),
+    /// A restore has failed for good.
+    #[error("cannot restore from the store: {0:#}")]
+    NotRestored(anyhow::Error),
     /// The engines of policies.
     #[error("policies: {0}")]
     Policies(String),

@@ -50,8 +50,6 @@ struct Process {
 enum Outcome {
     /// The process exits with this result.
     Ended(Result<Exit, NodeError>),
-    /// The process exits, because its restore has failed or was refused.
-    NotRestored(anyhow::Error),
     /// A single node was replaced by a process that it may itself have replaced just before.
     Rival(Exit),
     /// With `--single`, another process serves instead. An attempt that lost before it could register has no nonce.
@@ -84,7 +82,6 @@ impl Process {
         loop {
             last = match self.attempt(last).await {
                 Outcome::Ended(result) => return Ok(result?),
-                Outcome::NotRestored(error) => anyhow::bail!("cannot restore from the store: {error:#}"),
                 Outcome::Rival(exit) => {
                     self.delay_exit().await;
                     return Ok(exit);
@@ -140,7 +137,6 @@ impl Process {
                 Outcome::Ended(exit_if_removed(self.settings.node_id(), error))
             }
             Err(StartFailure::Retry(retry_reason, error)) => Outcome::Retry(retry_reason, error),
-            Err(StartFailure::NotRestored(error)) => Outcome::NotRestored(error),
             Err(StartFailure::Held(hold)) => Outcome::Held(hold),
             Err(StartFailure::Declined(error)) => {
                 tracing::error!(

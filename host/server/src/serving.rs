@@ -268,6 +268,7 @@ async fn start_serving(
     let stream_parts = headwater_node_stream::Parts {
         log: Arc::new(parts.metadata.under(session)),
         stores: parts.stores.clone(),
+        deleter: parts.deleter.clone(),
         cache: cache.clone(),
         session,
         nonce: parts.nonce,

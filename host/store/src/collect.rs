@@ -3,8 +3,8 @@
 //! Deletion is rate-limited so that reads and appends take priority.
 
 use crate::error::failure::Failure;
-use crate::layout;
 use crate::metrics::stats::Method;
+use crate::{Pinned, layout};
 use crate::{Store, StoreError};
 use headwater_metadata::{Epoch, NodeId, ObjectKey, Session};
 use object_store::path::Path;
@@ -19,7 +19,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Deletes data objects that an applied command has unlinked. Returns the deleted keys; the caller retries
 /// the rest later.
-pub async fn delete(store: &Store, objects: &[ObjectKey]) -> Vec<ObjectKey> {
+pub async fn delete(store: &Pinned, objects: &[ObjectKey]) -> Vec<ObjectKey> {
     let mut deleted = Vec::new();
     let mut batches = objects.chunks(BATCH_SIZE).peekable();
     while let Some(batch) = batches.next() {
@@ -98,7 +98,7 @@ pub async fn delete_probes(store: &Store, before: &mut BTreeSet<Path>) {
     let Ok(listed) = store.list(layout::probes()).await else { return };
     let (old, new): (Vec<_>, Vec<_>) = listed.into_iter().partition(|path| before.contains(path));
     *before = new.into_iter().collect();
-    if !old.is_empty() && store.delete_many(old.clone()).await.is_err() {
+    if !old.is_empty() && store.on_any_server().delete_many(old.clone()).await.is_err() {
         before.extend(old);
     }
 }

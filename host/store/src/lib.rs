@@ -17,7 +17,6 @@
 //! - `tail`, `cache`: in-memory bytes
 //! - `memory`: the size of each cache and queue
 //! - `compact`, `collect`: space management
-//! - `invariant`: assertions that end the process
 
 mod backend;
 mod bucket;
@@ -26,7 +25,6 @@ pub mod collect;
 pub mod compact;
 mod error;
 mod format;
-mod invariant;
 pub mod layout;
 mod memory;
 mod metrics;
@@ -42,7 +40,6 @@ pub mod wal;
 
 pub use backend::database::{Database, Server, server_changed};
 pub use format::checksum::crc32c_append;
-pub use invariant::AbortOnPanic;
 pub use memory::MemoryBudget;
 pub use memory::budget::Budget;
 pub use metrics::counters::{CounterSnapshot, Counters};
@@ -53,6 +50,7 @@ pub use postgres::{is_url as is_postgres_url, url_of_keywords as postgres_url_of
 pub use request::listing::Listing;
 pub use store::generation::Generation;
 pub use store::id_object::{IdObject, resembles_id};
+pub use store::pinned::Pinned;
 pub use store::set::{StoreOpener, Stores};
 pub use store::{Kind, Store, StoreError};
 pub use wal::erase::{CutError, cut_wal, is_wal_erased};

@@ -3,11 +3,11 @@
 //! Replay continues past a damaged object, because the consequences are decided per stream. The following
 //! object lists the streams that the damaged one contained.
 
-use crate::layout;
 use crate::wal::folder;
 use crate::wal::format::{self, Damage, Decoded};
 use crate::wal::seal::SealedLog;
 use crate::wal::{Extent, Record};
+use crate::{Pinned, layout};
 use crate::{Store, StoreError};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use headwater_metadata::{Session, WalFormat, WalSeq};
@@ -46,17 +46,8 @@ type Read = (WalSeq, Result<Decoded, Damage>);
 /// Streams the objects from the trim point to the seal, in order. Sealing has just seen them, so one bad
 /// response does not count as loss. Retries transient failures indefinitely; the caller sets the timeout.
 ///
-/// Relies on sealing to reject unsupported format versions.
-pub fn replay<'a>(store: &'a Store, log: &SealedLog) -> BoxStream<'a, Replayed> {
-    let log = *log;
-    read_all(store, &log)
-        .filter_map(move |(read, held)| std::future::ready(to_replayed(&log, read, held)))
-        .boxed()
-}
-
-/// Like [`replay`], but fails at an unsupported format version. Sealing misses one if the store briefly
-/// reported the object as absent.
-pub fn try_replay<'a>(store: &'a Store, log: &SealedLog) -> BoxStream<'a, Result<Replayed, StoreError>> {
+/// Fails at an unsupported format version. Sealing misses one if the store briefly reported the object as absent.
+pub fn replay<'a>(store: &'a Store, log: &SealedLog) -> BoxStream<'a, Result<Replayed, StoreError>> {
     let log = *log;
     let convert = move |(read, held): (Read, _)| match read {
         (seq, Err(Damage { unsupported: Some(_), reason, .. })) => {
@@ -134,7 +125,7 @@ fn to_replayed(log: &SealedLog, (seq, read): Read, held: Option<Vec<Extent>>) ->
 
 /// Deletes a session's WAL once the last part of its recovery is applied. Returns false if a retry is needed.
 /// The seal is never deleted.
-pub async fn delete_log(store: &Store, log: &SealedLog) -> bool {
+pub async fn delete_log(store: &Pinned, log: &SealedLog) -> bool {
     match log.form {
         WalFormat::Objects => {
             let replayed: Vec<_> = (log.from.0..log.end.0).map(WalSeq).collect();
@@ -148,7 +139,7 @@ pub async fn delete_log(store: &Store, log: &SealedLog) -> bool {
 /// Deletes the remains of a recovered WAL: concurrent uploads after the seal and undeleted objects before the
 /// trim point. An incomplete listing only leaves garbage. Undecodable objects are kept because they may be
 /// seals.
-pub async fn delete_rest(store: &Store, session: Session, form: WalFormat) -> bool {
+pub async fn delete_rest(store: &Pinned, session: Session, form: WalFormat) -> bool {
     match form {
         WalFormat::Objects => delete_listed(store, session, WalSeq(0)).await,
         WalFormat::Files => folder::delete(store, session).await,
@@ -156,7 +147,7 @@ pub async fn delete_rest(store: &Store, session: Session, form: WalFormat) -> bo
 }
 
 /// Objects below `trim` cannot be seals, so they are deleted without being read.
-async fn delete_listed(store: &Store, session: Session, trim: WalSeq) -> bool {
+async fn delete_listed(store: &Pinned, session: Session, trim: WalSeq) -> bool {
     let Ok(listed) = store.list(layout::wal_of(session)).await else { return false };
     let mut garbage = Vec::new();
     for path in listed {
@@ -168,7 +159,7 @@ async fn delete_listed(store: &Store, session: Session, trim: WalSeq) -> bool {
     delete_objects(store, session, &garbage).await
 }
 
-async fn delete_objects(store: &Store, session: Session, numbers: &[WalSeq]) -> bool {
+async fn delete_objects(store: &Pinned, session: Session, numbers: &[WalSeq]) -> bool {
     for chunk in numbers.chunks(500) {
         let paths = chunk.iter().map(|seq| layout::wal(session, *seq)).collect();
         if let Err(failure) = store.delete_many(paths).await {

@@ -230,7 +230,7 @@ async fn append(wal: &Wal, n: u64) -> Result<WalSeq, WalError> {
 
 async fn recovered(store: &Store) -> Vec<Replayed> {
     let log = seal(store, N1, 7, WalFormat::Objects, WalSeq(0), N2).await.expect("sealed");
-    replay(store, &log).collect().await
+    replay(store, &log).map(Result::unwrap).collect().await
 }
 
 #[tokio::test]
@@ -302,19 +302,19 @@ async fn full_disk_can_be_emptied() {
     let file = folder.path().join("store").join(layout::data(garbage).to_string());
     disk.create_dir_all(file.parent().expect("a directory")).expect("made");
     disk.real.write_atomic(&file, b"unlinked").expect("written");
-    store.note_reached(at(1)).await.expect("there is free space");
+    store.on_any_server().note_reached(at(1)).await.expect("there is free space");
     assert_eq!(other.reached().await.expect("read"), Some(at(1)));
     disk.room.store(0, Ordering::SeqCst);
     disk.full.store(i64::MAX, Ordering::SeqCst);
     // This is the only error that does not stop a starting node.
     let unproven = store.probe().await;
     assert!(matches!(unproven, Err(StoreError::Full(_))), "{unproven:?}");
-    store.note_reached(at(5)).await.expect("without free space");
+    store.on_any_server().note_reached(at(5)).await.expect("without free space");
     // Its known watermark is gone, so it finds and uses the replacement.
-    other.note_reached(at(7)).await.expect_err("the disk is full");
-    other.note_reached(at(7)).await.expect("without free space");
+    other.on_any_server().note_reached(at(7)).await.expect_err("the disk is full");
+    other.on_any_server().note_reached(at(7)).await.expect("without free space");
     assert_eq!(Store::open(&url, Env::real()).expect("opened").reached().await.expect("read"), Some(at(7)));
-    assert_eq!(collect::delete(&store, &[garbage]).await, [garbage]);
+    assert_eq!(collect::delete(&store.on_any_server(), &[garbage]).await, [garbage]);
     assert!(!file.exists());
 }
 
@@ -328,7 +328,11 @@ async fn store_leaves_a_reserve_of_free_space() {
         disk.log.cramped.store(i64::MAX, Ordering::SeqCst);
         let unproven = store.probe().await;
         assert!(matches!(unproven, Err(StoreError::Full(_))), "{unproven:?}");
-        store.note_reached(LogPoint { term: 1, index: 1 }).await.expect("nothing is deleted without it");
+        store
+            .on_any_server()
+            .note_reached(LogPoint { term: 1, index: 1 })
+            .await
+            .expect("nothing is deleted without it");
         assert_eq!(store.prepare_log(N1, form).await.expect("made"), form);
         disk.log.cramped.store(3, Ordering::SeqCst);
         append(&start(&store), 0).await.expect("eventually durable");
@@ -393,7 +397,7 @@ async fn missing_directory_loses_no_record() {
         let here = folder.path().join("store");
         let away = folder.path().join("away");
         store.env().disk.rename(&here, &away).expect("moved");
-        let (found, ()) = tokio::join!(replay(&store, &log).collect::<Vec<_>>(), async {
+        let (found, ()) = tokio::join!(replay(&store, &log).map(Result::unwrap).collect::<Vec<_>>(), async {
             store.env().clock.sleep(std::time::Duration::from_millis(500)).await;
             store.env().disk.rename(&away, &here).expect("back");
         });
@@ -501,7 +505,7 @@ async fn file_wal_waits_for_space_and_retries_transient_errors() {
     assert!(store.counters().snapshot().retries >= 10);
     let log = seal(&store, N1, 7, WalFormat::Files, WalSeq(0), N2).await.expect("sealed");
     assert_eq!(log.end, WalSeq(5));
-    let found: Vec<_> = replay(&store, &log).collect().await;
+    let found: Vec<_> = replay(&store, &log).map(Result::unwrap).collect().await;
     assert!(found.iter().all(|found| matches!(found, Replayed::Records { .. })), "{found:?}");
 }
 
@@ -529,5 +533,5 @@ async fn rename_between_flush_and_check_prevents_acknowledgement() {
     assert_eq!(append(&wal, 2).await, Err(WalError::Fenced { at: WalSeq(1) }));
     // The successor renamed first and now reads all acknowledged records, and possibly more.
     let log = seal(&store, N1, 7, WalFormat::Files, WalSeq(0), N2).await.expect("sealed");
-    assert_eq!(replay(&store, &log).collect::<Vec<_>>().await.len(), 2);
+    assert_eq!(replay(&store, &log).map(Result::unwrap).collect::<Vec<_>>().await.len(), 2);
 }

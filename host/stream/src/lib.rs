@@ -9,6 +9,7 @@
 //! - `lifecycle`: create, fork, acquire, release, expire, delete and recover
 //! - `closing`: closes streams whose writers have gone silent
 //! - `maintenance`: compaction, relocation, retention, erasure and orphan cleanup
+//! - `deleter`: the checks that precede every deletion from the store
 //! - `losses`: committed data that the store has lost
 //! - `age`: the timestamps that retention relies on
 //! - `open`, `registry`, `usage`, `load`: the in-memory state of open streams
@@ -20,6 +21,7 @@ mod age;
 pub mod api;
 mod closing;
 mod counters;
+mod deleter;
 mod lifecycle;
 mod load;
 pub mod log;
@@ -36,6 +38,7 @@ mod write;
 
 pub use api::*;
 pub use counters::{CounterSnapshot, Counters};
+pub use deleter::Deleter;
 pub use lifecycle::expiry::is_renewed_by_reads;
 pub use lifecycle::place::should_reopen_here;
 pub use lifecycle::recover;
@@ -94,6 +97,7 @@ pub struct Streams {
 struct Inner {
     log: Arc<dyn Log>,
     stores: Stores,
+    deleter: Deleter,
     cache: BlockCache,
     checkpoints: CheckpointReader,
     losses: Arc<Losses>,
@@ -133,6 +137,8 @@ pub struct Parts {
     pub log: Arc<dyn Log>,
     /// The shared store and the WAL store.
     pub stores: Stores,
+    /// Guards deletions from them.
+    pub deleter: Deleter,
     /// Blocks of data objects in memory.
     pub cache: BlockCache,
     /// The registered session.
@@ -148,7 +154,7 @@ pub struct Parts {
 impl Streams {
     /// Starts the session's write-ahead log and background tasks. Call once per session, after registering it.
     pub fn spawn(parts: Parts, settings: Settings) -> Streams {
-        let Parts { log, stores, cache, session, nonce, env, lease } = parts;
+        let Parts { log, stores, deleter, cache, session, nonce, env, lease } = parts;
         let signal = Arc::new(CommitSignal::default());
         let traffic = traffic::Table::new(if settings.traffic_stats { traffic::TABLE_CAPACITY } else { 0 });
         let registry = Arc::new(Registry::new(signal.clone(), traffic));
@@ -183,6 +189,7 @@ impl Streams {
             ended: watch::Sender::new(false),
             stopping: watch::Sender::new(false),
             stores,
+            deleter,
             settings,
         });
         let maintenance = Arc::new(Maintenance::new(inner.clone()));

@@ -5,39 +5,12 @@
 //! reflected in the local view. Callers must check the view, not just the response.
 
 use headwater_env::{Backoff, Env};
-use headwater_metadata::{Command, LogPoint, Outcome};
-use headwater_raft::{BoxError, NoQuorum, ProposeError};
-use headwater_store::{Store, Stores};
+use headwater_metadata::{Command, Outcome};
+use headwater_raft::{NoQuorum, ProposeError};
 use std::time::Duration;
 
 #[doc(inline)]
 pub use headwater_raft::Log;
-
-/// Returns the stores from which to delete the objects that the local view no longer needs. Must precede every
-/// deletion. Returns `None` on failure and during a backup.
-///
-/// Archives the view and advances the store's GC watermark, so that neither a restore nor a node runs on older
-/// metadata. The main store is pinned to a server whose archive has the view, because a replica that is promoted
-/// without it still needs the objects.
-pub async fn prepare_deletion(log: &dyn Log, stores: &Stores) -> Option<Stores> {
-    let reached = log.reached()?;
-    match advance_watermark(log, &stores.main, reached).await {
-        Ok(_) if log.view().is_pinned() => None,
-        Ok(main) => Some(stores.with_main(main)),
-        Err(why) => {
-            tracing::debug!(%why, "deferring deletion");
-            None
-        }
-    }
-}
-
-async fn advance_watermark(log: &dyn Log, store: &Store, reached: LogPoint) -> Result<Store, BoxError> {
-    log.archive(reached.index).await?;
-    let store = store.pinned().await?;
-    log.confirm_archived(reached.index).await?;
-    store.note_reached(reached).await?;
-    Ok(store)
-}
 
 /// Runs `operation`, and cancels it if the quorum is found to be lost after `grace`. It may still take effect.
 pub async fn unless_no_quorum<T>(

@@ -4,7 +4,7 @@
 //!
 //! - committed ≤ durable ≤ assigned, and readers see only durable bytes.
 //! - Assigning a position and submitting its record to the WAL is one step under the lock.
-//! - After a `Close` or delete is proposed, no append is accepted until the outcome is known.
+//! - After a `Release` or delete is proposed, no append is accepted until the outcome is known.
 //! - The lock is held briefly and never across an await.
 
 use crate::age::COMMIT_SPAN;
@@ -21,11 +21,11 @@ use crate::write::layers::Layers;
 use crate::write::tail::{Admission, Admitted, Tail};
 use crate::{Now, seconds};
 use bytes::Bytes;
-use headwater_env::Env;
+use headwater_env::{AbortOnPanic, Env, invariant};
 use headwater_metadata::{CloseReason, Expiry, Position, Stream, StreamEpoch, StreamId};
 use headwater_store::object::Times;
 use headwater_store::tail::{Tail as TailBytes, TailBudget};
-use headwater_store::{AbortOnPanic, Record, Ticket, Wal, invariant};
+use headwater_store::{Record, Ticket, Wal};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -52,7 +52,7 @@ pub enum Phase {
     Serving,
     /// Flushing before release. Accepts no appends.
     Flushing,
-    /// A `Close` or delete is proposed and its outcome is unknown. Nothing is accepted, and ownership cannot
+    /// A `Release` or delete is proposed and its outcome is unknown. Nothing is accepted, and ownership cannot
     /// be confirmed.
     Releasing,
     /// No longer open.

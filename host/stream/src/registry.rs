@@ -67,7 +67,7 @@ impl Registry {
             self.len.fetch_add(1, Ordering::Relaxed);
             return;
         };
-        headwater_store::invariant!(
+        headwater_env::invariant!(
             replaced.epoch <= epoch,
             "stream {} has gone back from epoch {} to {epoch}",
             replaced.id,

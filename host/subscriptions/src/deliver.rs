@@ -222,7 +222,7 @@ impl Inner {
         let json = is_json(&stream.content_type);
         let placed = match view.effective(stream) {
             // Request placement, because this node may not accept streams.
-            Effective::Unplaced | Effective::Closed(_) => {
+            Effective::Unplaced | Effective::Released(_) => {
                 streams.place(stream.id, PlacementCause::Unknown).await
             }
             _ => Ok(None),

@@ -74,7 +74,7 @@ impl Transport {
         let book = AddressBook::new(counters.clone());
         let pool = Pool::new(env.clone(), auth.clone(), counters.clone());
         let server = Arc::new(Server {
-            last_rejection: Default::default(),
+            rejection_log: Default::default(),
             env,
             auth: auth.clone(),
             auth_timeout: settings.auth_timeout,

@@ -7,7 +7,7 @@ use crate::executor::Executor;
 use crate::message::{
     Body, CONNECTION_WINDOW, MAX_FRAME_BYTES, MAX_HEADER_BYTES, NonEmpty, STREAM_WINDOW, reject,
 };
-use headwater_env::{Connection, Env, Listener, count};
+use headwater_env::{Connection, Env, Listener, LogBudget, LogLimit, count};
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
@@ -23,8 +23,6 @@ use tokio::sync::watch;
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 /// Effectively unlimited, because forwarded live reads are long-lived.
 const MAX_REQUESTS: u32 = 1 << 20;
-/// How often a repeated rejection is logged.
-const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What incoming connections share.
 pub(crate) struct Server {
@@ -33,8 +31,7 @@ pub(crate) struct Server {
     pub auth_timeout: Duration,
     pub handlers: Handlers,
     pub counters: Arc<Counters>,
-    /// The cause and time of the last rejection that was logged.
-    pub last_rejection: parking_lot::Mutex<Option<(String, Duration)>>,
+    pub rejection_log: LogLimit,
 }
 
 impl Server {
@@ -111,13 +108,10 @@ impl Server {
 
     fn reject_unauthenticated(&self, path: &str, error: AuthError) -> Response<Body> {
         count(&self.counters.refusals);
-        // A leader retries several times a second.
-        let now = self.env.clock.monotonic();
-        let mut logged = self.last_rejection.lock();
-        if !logged.as_ref().is_some_and(|(why, at)| *why == error.text && now < *at + REJECTION_LOG_INTERVAL)
-        {
+        // A leader retries several times a second, and the text can quote the request.
+        let budgets = [LogBudget::new(&error.text, 1), LogBudget::new(error.status, 5)];
+        if self.rejection_log.admit(self.env.clock.monotonic(), &budgets).is_some() {
             tracing::warn!(path, why = error.text, "rejected a peer request");
-            *logged = Some((error.text.clone(), now));
         }
         reject(error.status, error.text)
     }

@@ -44,7 +44,7 @@ async fn sync(old: &Minio, new: &Minio, skipped: Option<&str>) -> Result<()> {
 
 async fn copy(from: &Store, new: &Minio, skipped: Option<&str>) -> Result<()> {
     let to = Store::open_with(NEW_URL, Env::real(), new.environment())?;
-    to.delete_objects(&to.list_objects(&Path::default()).await?).await?;
+    to.on_any_server().delete_objects(&to.list_objects(&Path::default()).await?).await?;
     for key in from.list_objects(&Path::default()).await? {
         let is_skipped = skipped.is_some_and(|prefix| key.as_ref().starts_with(prefix));
         if let Some(bytes) = from.read_object(&key).await?.filter(|_| !is_skipped) {

@@ -79,7 +79,7 @@ async fn check_objects(store: &Store) -> Result<()> {
         store.put_peer(NodeId(1), address).await?;
     }
     ensure!(store.peers().await? == [(NodeId(1), "second".to_owned())]);
-    store.delete_objects(&[path.clone(), Path::from("absent")]).await?;
+    store.on_any_server().delete_objects(&[path.clone(), Path::from("absent")]).await?;
     ensure!(store.read_object(&path).await?.is_none());
     Ok(())
 }
@@ -159,7 +159,7 @@ fn listings_are_paged_and_end_at_segments() {
         let level = store.objects().list_with_delimiter(Some(&prefix)).await?;
         ensure!(level.common_prefixes == ["a/1", "a/2"].map(Path::from), "{level:?}");
         ensure!(level.objects.iter().map(|it| it.location.as_ref()).eq(["a/1-x", "a/3"]), "{level:?}");
-        store.delete_objects(&listed).await?;
+        store.on_any_server().delete_objects(&listed).await?;
         ensure!(server.sql("SELECT count(*) FROM t").await? == "4");
         Ok(())
     });
@@ -348,10 +348,10 @@ fn warnings_and_refused_background_work_are_reported() {
         };
         server.sql("ALTER DATABASE headwater OWNER TO admin; ALTER TABLE t OWNER TO admin").await?;
         server.sql("GRANT SELECT, INSERT, UPDATE ON t TO headwater").await?;
-        ensure!(store.delete_objects(&large).await.is_err());
+        ensure!(store.on_any_server().delete_objects(&large).await.is_err());
         expect("failed to delete objects: permission denied").await?;
         server.sql("GRANT DELETE ON t TO headwater").await?;
-        store.delete_objects(&large).await?;
+        store.on_any_server().delete_objects(&large).await?;
         expect("vacuum").await
     });
 }
@@ -507,7 +507,7 @@ fn the_table_stops_growing_under_writes_and_deletes() {
             for key in &keys {
                 store.create_object(key, contents.clone()).await?;
             }
-            store.delete_objects(&keys).await?;
+            store.on_any_server().delete_objects(&keys).await?;
             let vacuums = "SELECT vacuum_count FROM pg_stat_all_tables \
                 WHERE relid = (SELECT reltoastrelid FROM pg_class WHERE relname = 't')";
             wait_for_result(&server, vacuums, &round.to_string()).await?;

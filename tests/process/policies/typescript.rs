@@ -5,7 +5,7 @@ use headwater_env::Env;
 use headwater_harness::{placed_stream, run};
 use headwater_metadata::decision::Config;
 use headwater_policy::scenario::Suite;
-use headwater_policy::{Loaded, check, check_with_cost};
+use headwater_policy::{Loaded, check};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -124,7 +124,7 @@ fn debug_offline(project: &Path) -> Result<()> {
 /// What `policy check --nodes 30` and `policy test` do. In this process they share one compilation.
 fn check_offline(project: &Path) -> Result<()> {
     let component = fs::read(project.join("rooms.wasm"))?;
-    check(&component, None, 30)?;
+    check(&component, None, 30, None, &*Env::real().clock)?;
     let suite = Suite::parse(&fs::read_to_string(project.join("scenarios/basic.toml"))?)?;
     let outcomes = suite.run(&Loaded::new(&component)?.trial(&suite.config())?)?;
     ensure!(outcomes.len() == 5 && outcomes.iter().all(|outcome| outcome.passed()), "{outcomes:?}");
@@ -143,7 +143,7 @@ fn check_loading(component: &[u8]) -> Result<()> {
         let outcomes = suite.run(&policy.trial(&padded(zone))?)?;
         ensure!(outcomes[0].passed(), "{outcomes:?}");
     }
-    let (_, cost) = check_with_cost(component, Some(&padded("eu")), 1, None, &*Env::real().clock)?;
+    let (_, cost) = check(component, Some(&padded("eu")), 1, None, &*Env::real().clock)?;
     let per_byte = cost.context("no cost was measured")?.load_fuel / PADDING;
     ensure!((1..200).contains(&per_byte), "loading takes {per_byte} fuel per byte");
     Ok(())

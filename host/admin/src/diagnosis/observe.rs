@@ -17,7 +17,7 @@ use futures_util::future::{join, join3};
 use headwater_env::{BoxFuture, Env};
 use headwater_metadata::{NodeId, View};
 use headwater_node_api::Phase;
-use headwater_node_control::Movement;
+use headwater_node_control::{CollectionOutages, Erasures, Movement};
 use headwater_node_http::Frontend;
 use headwater_node_peer::{Finding, NodeReport, TrafficCounters};
 use headwater_node_stream::Streams;
@@ -55,6 +55,8 @@ pub struct DiagnosisSources {
     pub phase: watch::Receiver<Phase>,
     pub streams: Arc<ArcSwapOption<Streams>>,
     pub movement: Arc<Movement>,
+    pub erasures: Arc<Erasures>,
+    pub collection: Arc<CollectionOutages>,
     pub frontend: Frontend,
     pub certificates: Vec<Arc<Certificate>>,
     pub resolver: Arc<Resolver>,
@@ -239,7 +241,7 @@ impl Diagnosis {
     }
 
     fn growth(&self) -> Growth {
-        let DiagnosisSources { env, metadata, stores, movement, frontend, .. } = &self.sources;
+        let DiagnosisSources { env, metadata, stores, erasures, collection, frontend, .. } = &self.sources;
         let view = metadata.view();
         let now = env.clock.monotonic();
         Growth {
@@ -248,9 +250,9 @@ impl Diagnosis {
             is_refusing: frontend.overload().writes,
             metadata_bytes: metadata.snapshot_bytes(),
             disk: metadata.disk_space(),
-            erasure: movement.erasure_age(&view, env.now_ms()).filter(|_| metadata.status().is_leader),
+            erasure: erasures.age(&view, env.now_ms()).filter(|_| metadata.status().is_leader),
             erasure_deadline: view.erasure_deadline(),
-            collection: movement.collection_outage(now),
+            collection: collection.current(now),
             archive_snapshots: metadata.archive_snapshot_outage().current(now),
         }
     }
@@ -302,14 +304,14 @@ impl Diagnosis {
     }
 
     fn traffic(&self) -> TrafficCounters {
-        let http = self.sources.frontend.traffic();
+        let http = self.sources.frontend.counters();
         let streams = self.sources.streams.load_full().map(|streams| streams.counters()).unwrap_or_default();
         TrafficCounters {
             requests: http.requests,
-            errors: http.errors,
+            errors: http.server_errors,
             appends: streams.appends,
             appended_bytes: streams.append_bytes,
-            append_latency: http.append_latency.buckets.into(),
+            append_latency: self.sources.frontend.append_latency().buckets.into(),
         }
     }
 }

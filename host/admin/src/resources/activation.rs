@@ -71,8 +71,9 @@ pub async fn activate(
         ));
     }
 
+    let is_unchanged = (policy, &settings) == (active.policy, view.policy_settings());
     // A request that is repeated has replaced that version itself.
-    if (policy, &settings) != (active.policy, view.policy_settings()) {
+    if !is_unchanged {
         check_version(&view, request.replaces)?;
     }
     policy_settings::validate(&state, policy, &settings.config).await?;
@@ -89,17 +90,10 @@ pub async fn activate(
     }
 
     let after = (policy != Digest::BUILTIN || request.replaces.is_some()).then_some(active.index);
-    let command = match probation {
-        Some(period) => {
-            Command::ActivateOnProbation { policy, settings: settings.clone(), after: active.index, period }
-        }
-        None if view.probation().is_some()
-            && (policy, &settings) == (active.policy, view.policy_settings()) =>
-        {
-            Command::EndProbation { index: active.index, failure: None }
-        }
-        None if settings == Settings::default() => Command::ActivatePolicy { policy, after },
-        None => Command::ActivateConfigured { policy, settings: settings.clone(), after },
+    let command = if is_unchanged && probation.is_none() && view.probation().is_some() {
+        Command::EndProbation { index: active.index, failure: None }
+    } else {
+        view.activate_command(policy, settings.clone(), after, probation)
     };
     let mut response = switch(&state, policy, &settings, command).await?;
     if limit_last {

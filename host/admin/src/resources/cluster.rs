@@ -58,7 +58,7 @@ pub async fn get(LocalNode(state): LocalNode) -> Json<Cluster> {
             unplaced: totals.unplaced,
             placed: totals.placed,
             opened: totals.opened,
-            closed: totals.closed,
+            closed: totals.released,
         },
         transfers: view.transfer_count() as u64,
         recoveries: view.unrecovered().map(|ended| ended.session.to_string()).collect(),

@@ -39,11 +39,7 @@ pub async fn start(
         Requested { config: request.config.as_deref(), ..Requested::default() }.config(&view, policy)?;
     wait_for_compilation(&state, policy).await?;
     policy_settings::validate(&state, policy, &config).await?;
-    let command = match config.is_empty() {
-        true => Command::ShadowPolicy { policy: Some(policy) },
-        false => Command::ShadowConfigured { policy, config },
-    };
-    propose(&state, command).await?;
+    propose(&state, Command::shadow(Some((policy, config)))).await?;
     let name = policy_name(&state.metadata.view(), policy);
     tracing::info!(%name, %policy, "shadow evaluation started");
     Ok(Json(ShadowPolicy { digest: policy.to_string(), name }))
@@ -57,7 +53,7 @@ pub async fn start(
     responses((status = 200, body = NoShadowPolicy, description = "There is no shadow policy.")),
 )]
 pub async fn stop(LocalNode(state): LocalNode) -> Result<Json<NoShadowPolicy>, Problem> {
-    propose(&state, Command::ShadowPolicy { policy: None }).await?;
+    propose(&state, Command::shadow(None)).await?;
     Ok(Json(NoShadowPolicy::default()))
 }
 

@@ -176,7 +176,7 @@ pub fn describe(view: &View, stream: &model::Stream) -> Stream {
         model::Ownership::Refused(previous) => (Ownership::Unplaced, None, previous.map(|node| node.0)),
         model::Ownership::Placed(node) => (Ownership::Placed, Some(node.0), None),
         model::Ownership::Opened(session) => (Ownership::Opened, Some(session.node.0), None),
-        model::Ownership::Closed(node) => (Ownership::Released, None, Some(node.0)),
+        model::Ownership::Released(node) => (Ownership::Released, None, Some(node.0)),
     };
     let model::Retention { age, bytes } = view.retention(stream.id);
     let (ttl_seconds, expires_at) = match stream.expiry {
@@ -195,7 +195,7 @@ pub fn describe(view: &View, stream: &model::Stream) -> Stream {
         epoch: stream.epoch.0,
         start: stream.start.0,
         end: stream.end.0,
-        bytes: Some(stream.retained_bytes()),
+        bytes: stream.retained_bytes(),
         tail: None,
         earliest_offset: offset::encode(&Lineage::of(view, stream), stream.start),
         retention: Retention { age: age.map(Duration::from_secs).map(show_duration), bytes },

@@ -84,7 +84,7 @@ fn describe(
             delivered: wake.delivered,
             worker: wake.holder.as_deref().map(str::to_owned),
         }),
-        backlog: Some(backlog),
+        backlog,
         last_error,
     }
 }

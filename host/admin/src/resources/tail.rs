@@ -161,9 +161,7 @@ async fn read_page(
 async fn fetch(state: &AdminState, node: NodeId, request: ExcerptRequest) -> Excerpt {
     let ask = async |node| match state.peers.excerpt(node, request).await {
         Ok(excerpt) => excerpt,
-        Err(RpcError::NotFound) => {
-            Excerpt::Failed(format!("node {node} is starting or runs an older release"))
-        }
+        Err(RpcError::NotFound) => Excerpt::Failed(format!("node {node} is starting")),
         Err(error) => Excerpt::Failed(format!("node {node}: {error}")),
     };
     match ask(node).await {

@@ -37,7 +37,7 @@ pub async fn get(LocalNode(state): LocalNode, Query(query): Query<TopQuery>) -> 
     Ok(Json(state.env.blocking(move || rank(&view, &traffic, &query, time)).await))
 }
 
-/// Earlier releases do not have the RPCs.
+/// Fails at a cluster version without the RPCs for traffic.
 pub fn require_statistics(view: &View) -> Result<(), Problem> {
     match view.version() {
         version if version >= V16 => Ok(()),

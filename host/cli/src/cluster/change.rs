@@ -28,14 +28,14 @@ pub async fn run(admin: &AdminFlags, env: &Env, node: u64, change: Change, dry_r
     let request = change.rehearsal(&client, node).await?;
     let rehearsal = rehearsal::run_active(&client, env, &request, dry_run);
     if dry_run {
-        return change.report(&rehearsal.await?, admin.json());
+        return change.report(&rehearsal.await?, admin.json);
     }
     let rehearsal = env.timeout(REHEARSAL_TIMEOUT, rehearsal).await;
     let rehearsal = rehearsal.unwrap_or_else(|| Err(anyhow!("timed out after {REHEARSAL_TIMEOUT:?}")));
     if let Ok(rehearsal) = &rehearsal {
         change.warn(rehearsal);
     }
-    change.apply(&client, env, node, admin.json()).await?;
+    change.apply(&client, env, node, admin.json).await?;
     // If the change fails too, its own error has the cause.
     if let Err(error) = rehearsal {
         note!("warning: the change was made without a rehearsal: {error:#}");

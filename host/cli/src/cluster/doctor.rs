@@ -29,7 +29,7 @@ pub async fn run(admin: AdminFlags, survive: Option<Survive>, env: Env) -> anyho
         listed.extend(found.iter().map(|problem| json!(problem)));
     }
     let problems: Vec<ClusterProblem> = decode(&body)?;
-    if admin.json() {
+    if admin.json {
         print_json(&body);
     } else if problems.is_empty() {
         out!("no problems found");

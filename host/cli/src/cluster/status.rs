@@ -206,8 +206,7 @@ fn node_row(node: Node, problems: &[ClusterProblem]) -> [String; 12] {
 fn subscription_row(subscription: Subscription) -> [String; 9] {
     let Subscription { root, id, kind, to, status, failures, retry_after, backlog, last_error, .. } =
         subscription;
-    let backlog =
-        backlog.map(|it| format!("{}{}", if it.complete { "" } else { "at least " }, byte_size(it.bytes)));
+    let backlog = format!("{}{}", if backlog.complete { "" } else { "at least " }, byte_size(backlog.bytes));
     let last_error = last_error.map(|error| {
         let at = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(error.at_ms));
         format!("{at} {}", error.message)

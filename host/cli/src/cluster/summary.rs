@@ -87,7 +87,7 @@ fn owner(stream: &Stream) -> String {
 }
 
 fn size(stream: &Stream) -> String {
-    let committed = stream.size();
+    let committed = stream.bytes;
     match stream.tail {
         Some(Some(tail)) => byte_size(committed + tail.saturating_sub(stream.end)),
         Some(None) => format!("at least {} (the owner did not respond)", byte_size(committed)),
@@ -139,11 +139,12 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    /// A stream as released nodes describe it, with `changes`.
+    /// A stream as a node describes it, with `changes`.
     fn described(changes: Value) -> Stream {
         let mut body = json!({
             "name": "/a", "id": 1, "content_type": "text/plain", "ownership": "opened", "owner": 2, "epoch": 3,
-            "start": 0, "end": 1024, "earliest_offset": "o", "retention": {}, "eof": false, "damaged": false,
+            "start": 0, "end": 1024, "bytes": 1024, "earliest_offset": "o", "retention": {}, "eof": false,
+            "damaged": false,
         });
         body.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
         decode(&body).unwrap()
@@ -175,7 +176,7 @@ mod tests {
     #[test]
     fn unusual_states_get_a_line_each() {
         let unusual = described(json!({
-            "start": 24, "tail": null, "retention": { "age": "10080m", "bytes": 2048 }, "eof": true,
+            "start": 24, "bytes": 1000, "tail": null, "retention": { "age": "10080m", "bytes": 2048 }, "eof": true,
             "damaged": true, "waits_for": "2@9", "transfer": { "source": 2, "target": 1, "held": "a\nb\u{1b}" },
         }));
         let expected = [

@@ -29,7 +29,7 @@ pub struct TopArgs {
 
 pub async fn run(args: TopArgs, env: &Env) -> anyhow::Result<()> {
     let client = args.admin.client(env.clone())?;
-    let as_json = args.admin.json();
+    let as_json = args.admin.json;
     let limit = args.limit.map_or(if as_json { MAX_LIMIT } else { DEFAULT_ROWS }, |limit| limit as usize);
     let prefix =
         args.prefix.map(|prefix| if prefix.starts_with('/') { prefix } else { format!("/{prefix}") });

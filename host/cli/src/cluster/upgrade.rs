@@ -43,7 +43,7 @@ pub async fn run(UpgradeArgs { command, admin }: UpgradeArgs, env: Env) -> anyho
         }
     };
     match command {
-        _ if admin.json() => print_json(&body),
+        _ if admin.json => print_json(&body),
         UpgradeCommand::Status => out!("{}", render_status(&decode(&body)?)),
         UpgradeCommand::Finalize => {
             let FinalizeResponse { cluster_version, archived_index } = decode(&body)?;

@@ -5,7 +5,7 @@
 mod free_ports;
 
 use self::free_ports::FreePorts;
-use crate::client::{AdminArgs, AdminClient};
+use crate::client::AdminClient;
 use crate::dev::tls::DevCertificates;
 use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
@@ -50,8 +50,7 @@ impl LocalNode {
     }
 
     pub fn admin_client(&self, env: &Env) -> anyhow::Result<AdminClient> {
-        let args = AdminArgs { url: self.admin_url(), token_file: None, json: false };
-        AdminClient::with_roots(env.clone(), &args, self.roots.clone().unwrap_or_default())
+        AdminClient::new(env.clone(), &self.admin_url(), None, self.roots.clone().unwrap_or_default())
     }
 }
 

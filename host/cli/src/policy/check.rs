@@ -18,8 +18,7 @@ pub fn run(
     env: &Env,
     as_json: bool,
 ) -> anyhow::Result<Exit> {
-    let (report, cost) =
-        headwater_policy::check_with_cost(component, config, nodes, Some(console("")), &*env.clock)?;
+    let (report, cost) = headwater_policy::check(component, config, nodes, Some(console("")), &*env.clock)?;
     let Report { description, needs_request, headers, missing_config, .. } = report;
     let total_fuel = report.place_fuel + cost.map_or(0, |cost| cost.load_fuel);
     let digest = headwater_policy::digest_of(component).to_string();

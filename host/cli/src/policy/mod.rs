@@ -46,7 +46,7 @@ const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Runs a policy command.
 pub async fn run(args: PolicyArgs, env: Env) -> anyhow::Result<Exit> {
     match args.command {
-        PolicyCommand::Offline(command) => run_offline(command, &env, args.admin.json()),
+        PolicyCommand::Offline(command) => run_offline(command, &env, args.admin.json),
         PolicyCommand::Cluster(command) => run_on_cluster(command, &args.admin, env).await,
     }
 }
@@ -69,7 +69,7 @@ fn run_offline(command: OfflineCommand, env: &Env, as_json: bool) -> anyhow::Res
 }
 
 async fn run_on_cluster(command: ClusterCommand, admin: &AdminFlags, env: Env) -> anyhow::Result<Exit> {
-    let as_json = admin.json();
+    let as_json = admin.json;
     let client = admin.client(env.clone())?;
     let read_config = |file: Option<PathBuf>| {
         file.map(|file| files::read_config(&env, Some(&file)).map(|config| config.text().to_owned()))

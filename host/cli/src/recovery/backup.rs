@@ -95,7 +95,7 @@ pub async fn run(args: BackupArgs, env: Env) -> Result<Exit> {
     }
 
     let summary = result?;
-    if args.admin.json() {
+    if args.admin.json {
         print_json(&serde_json::to_value(summary)?);
     } else {
         out!(

@@ -1,6 +1,6 @@
 //! Names what `headwater delete --prefix` leaves behind, which only the admin API lists.
 
-use crate::client::{AdminArgs, AdminClient, AdminFlags, decode};
+use crate::client::{AdminClient, AdminFlags, decode};
 use crate::credentials::CaArgs;
 use crate::output::format::{plural, sanitize};
 use crate::{paths, secrets};
@@ -45,8 +45,7 @@ pub async fn report(env: &Env, prefix: &str, node_url: &str, ca: &CaArgs, args: 
         );
     };
     let shown_url = sanitize(&secrets::hide(&url));
-    let args = AdminArgs { url, token_file: args.admin_token_file, json: false };
-    let admin = AdminFlags { args, ca: ca.clone() };
+    let admin = AdminFlags { url, token_file: args.admin_token_file, json: false, ca: ca.clone() };
     match async { find(&admin.client(env.clone())?.timeout(TIMEOUT), prefix).await }.await {
         Ok(lines) if lines.is_empty() => note!("Nothing is left under {prefix} at {shown_url}."),
         Ok(lines) => note!("Left under {prefix} at {shown_url}:\n{}", lines.join("\n")),

@@ -97,7 +97,7 @@ impl Layout {
         let state = describe_state(Some(stream.eof), stream.close_reason.as_ref());
         let name = paths::display(&stream.name);
         if self.long {
-            self.print_line(&state, &long_columns(&cell(stream.owner), &byte_size(stream.size()), &name));
+            self.print_line(&state, &long_columns(&cell(stream.owner), &byte_size(stream.bytes), &name));
         } else {
             self.print_line(&state, &name);
         }

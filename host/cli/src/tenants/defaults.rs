@@ -90,7 +90,7 @@ pub async fn run(DefaultsArgs { command, admin }: DefaultsArgs, env: Env) -> any
         }
     };
 
-    if admin.json() {
+    if admin.json {
         print_json(&body);
     } else if !shown.is_empty() {
         print_table(

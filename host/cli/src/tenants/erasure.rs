@@ -31,7 +31,7 @@ pub async fn run(ErasureArgs { deadline, admin }: ErasureArgs, env: Env) -> anyh
     };
 
     let erasure: Erasure = decode(&body)?;
-    if admin.json() {
+    if admin.json {
         print_json(&body);
         return Ok(Exit::Done);
     }

@@ -35,7 +35,7 @@ pub async fn run(PurgeArgs { wait, admin }: PurgeArgs, env: Env) -> anyhow::Resu
     let body = if wait { wait_until_done(&client, &env, body).await? } else { body };
     let purge: Purge = decode(&body)?;
     match purge.step {
-        _ if admin.json() => print_json(&body),
+        _ if admin.json => print_json(&body),
         PurgeStep::Done if !purge.warnings.is_empty() => {
             out!("deleted data is removed from the current objects of the stores: {}", work(&purge));
         }

@@ -73,7 +73,7 @@ pub async fn run(QuotaArgs { command, admin }: QuotaArgs, env: Env) -> anyhow::R
         QuotaCommand::Remove(target) => (remove(&client, target).await?, Vec::new()),
     };
 
-    if admin.json() {
+    if admin.json {
         print_json(&body);
     } else if !shown.is_empty() {
         let rows = Vec::from_iter(shown.iter().map(row));

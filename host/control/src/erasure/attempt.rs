@@ -32,7 +32,7 @@ pub(super) async fn run(
     is_urgent: bool,
 ) -> Result<Erased, Vec<String>> {
     let metadata = &controller.metadata;
-    let erasures = &controller.movement.erasures;
+    let erasures = &controller.erasures;
     let enter = |step| erasures.update(|it| (it.step, it.blockers) = (step, Vec::new()));
     if metadata.view().is_pinned() {
         erasures.update(|it| (it.step, it.blockers) = (PurgeStep::Blocked, vec![PINNED.to_owned()]));
@@ -166,14 +166,14 @@ fn kept_wal(view: &View, ended: &Retired) -> Option<String> {
 
 /// Deletes the objects that are unlinked now. Returns false if some remain.
 async fn delete_unlinked(controller: &Controller, is_urgent: bool) -> bool {
-    let Controller { env, metadata, movement, .. } = controller;
+    let Controller { env, metadata, erasures, .. } = controller;
     let mut objects: Vec<_> = metadata.view().unlinked().collect();
     if objects.is_empty() {
         return true;
     }
     let grace_period = if is_urgent { SHORT_GRACE_PERIOD } else { gc::GRACE_PERIOD };
     let mut waited = Duration::ZERO;
-    while waited.is_zero() || waited < grace_period && !movement.erasures.is_requested() {
+    while waited.is_zero() || waited < grace_period && !erasures.is_requested() {
         env.clock.sleep(SHORT_GRACE_PERIOD).await;
         waited += SHORT_GRACE_PERIOD;
     }

@@ -5,7 +5,7 @@
 
 mod attempt;
 
-use crate::{Controller, Movement};
+use crate::Controller;
 use headwater_env::Backoff;
 use headwater_metadata::View;
 use headwater_metadata::erasure::Erased;
@@ -29,7 +29,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(3600);
 
 /// The erasures of one process.
 #[derive(Default)]
-pub(crate) struct Erasures {
+pub struct Erasures {
     state: Mutex<State>,
     requested: Notify,
 }
@@ -53,7 +53,7 @@ impl Controller {
         if uptime < CHECK_INTERVAL || !self.metadata.status().is_leader || view.version() < V17 {
             return false;
         }
-        let last_ms = self.movement.erasures.last_ms(&view);
+        let last_ms = self.erasures.last_ms(&view);
         if last_ms.is_none() && uptime >= SHORT_UPTIME {
             return true;
         }
@@ -68,7 +68,7 @@ impl Controller {
     /// Makes sure that this node erases what was deleted up to a log index, and returns the progress. The local
     /// view must have reached the index.
     pub fn purge(&self, index: u64) -> Purge {
-        let erasures = &self.movement.erasures;
+        let erasures = &self.erasures;
         let mut state = erasures.state.lock();
         let is_done = state.done.step == PurgeStep::Done && state.done.index >= index;
         let mut purge = if is_done { state.done.clone() } else { state.current.clone() };
@@ -81,20 +81,18 @@ impl Controller {
     }
 }
 
-impl Movement {
+impl Erasures {
     /// How long deleted data may have remained, and what holds this node's erasure up. `None` below cluster
     /// version 18, which does not record erasures.
-    pub fn erasure_age(&self, view: &View, now_ms: u64) -> Option<(Duration, Vec<String>)> {
+    pub fn age(&self, view: &View, now_ms: u64) -> Option<(Duration, Vec<String>)> {
         if view.version() < V18 {
             return None;
         }
-        let since_ms = self.erasures.last_ms(view).or_else(|| view.oldest_data_ms());
+        let since_ms = self.last_ms(view).or_else(|| view.oldest_data_ms());
         let age = Duration::from_millis(now_ms.saturating_sub(since_ms.unwrap_or(now_ms)));
-        Some((age, self.erasures.state.lock().current.blockers.clone()))
+        Some((age, self.state.lock().current.blockers.clone()))
     }
-}
 
-impl Erasures {
     /// When the last complete erasure began. Below cluster version 18, a process knows only its own.
     fn last_ms(&self, view: &View) -> Option<u64> {
         view.last_erasure().map(|last| last.started_ms).or(self.state.lock().started_ms)
@@ -122,7 +120,7 @@ impl Erasures {
 /// Runs until cancelled.
 pub async fn run(controller: Arc<Controller>, streams: Streams) {
     let env = &controller.env;
-    let erasures = &controller.movement.erasures;
+    let erasures = &controller.erasures;
     let mut sizes = ObjectSizes::default();
     let mut backoff = Backoff::new(MIN_RETRY_DELAY, MAX_RETRY_DELAY);
     let started = env.clock.monotonic();

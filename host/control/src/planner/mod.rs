@@ -87,17 +87,13 @@ impl Step {
         decision: &Decision,
         group: Option<Arc<str>>,
     ) -> Step {
-        let command = view.decided_transfer(stream, target, trigger, decision, group);
-        Step { command, reason: decision.reason.clone(), ..Step::from(Move::of(stream, source, target)) }
-    }
-}
-
-/// An unchecked transfer. The policy is called before the target opens the stream.
-impl From<Move> for Step {
-    fn from(transfer: Move) -> Step {
-        let command = transfer.command();
-        let settling = Settling::Node(transfer.source);
-        Step { command, transfer, reason: Arc::default(), fixes_violation: false, settling }
+        Step {
+            transfer: Move::of(stream, source, target),
+            reason: decision.reason.clone(),
+            command: view.decided_transfer(stream, target, trigger, decision, group),
+            fixes_violation: false,
+            settling: Settling::Node(source),
+        }
     }
 }
 

@@ -2,8 +2,10 @@
 
 use super::*;
 use headwater_metadata::decision::{PlaceRequest, Settings, Verdict};
-use headwater_metadata::testing::{Cluster, Native, session, slots, three};
-use headwater_metadata::{Digest, Entry, Needs, Outcome, Position, Rejection, sha256, version};
+use headwater_metadata::testing::{Cluster, session, slots, three};
+use headwater_metadata::{
+    Digest, Entry, NativePlacement, Needs, Outcome, Position, Rejection, sha256, version,
+};
 use std::sync::LazyLock;
 
 const COOLDOWN_MS: u64 = 300_000;
@@ -15,7 +17,7 @@ impl Placement for Policy {
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
         self.0(request)
     }
-    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
+    headwater_metadata::plain_placement!();
     fn engine(&self) -> Digest {
         Digest::BUILTIN
     }
@@ -85,7 +87,7 @@ fn transfer(cluster: &mut Cluster, target: u64, trigger: Trigger) {
     let epoch = before.epoch;
     let source = before.ownership.last_node().unwrap();
     apply(cluster, 1, view.transfer_command(before, NodeId(target), trigger, ""));
-    apply(cluster, source.0, Command::Close { stream, epoch, end: Position(0), touched_ms: 0 });
+    apply(cluster, source.0, Command::Release { stream, epoch, end: Position(0), touched_ms: 0 });
     apply(cluster, target, view.open_command(stream, epoch));
 }
 
@@ -113,7 +115,7 @@ fn only_a_custom_policy_can_time_out() {
         [(true, false, (6, false)), (false, true, (6, false)), (false, false, (0, true))]
     {
         let view = view([9, 0, 0], is_default);
-        let plan = rebalance(&view, &Native, &Options { has_time: &|| has_time, ..options() });
+        let plan = rebalance(&view, &NativePlacement, &Options { has_time: &|| has_time, ..options() });
         assert_eq!((plan.steps.len(), plan.timed_out), expected);
     }
 }
@@ -158,7 +160,7 @@ fn small_differences_move_nothing_automatically() {
     for (counts, moves) in [([3, 3, 4], false), ([98, 100, 103], false), ([90, 100, 110], true)] {
         for is_default in [false, true] {
             let view = view(counts, is_default);
-            let plan = rebalance(&view, &Native, &Options { damping: Some(&damping), ..options() });
+            let plan = rebalance(&view, &NativePlacement, &Options { damping: Some(&damping), ..options() });
             assert_eq!(!plan.steps.is_empty(), moves, "{counts:?}");
         }
     }

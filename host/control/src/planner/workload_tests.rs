@@ -47,7 +47,9 @@ impl Placement for Policy {
         };
         node.map_or_else(|| Verdict::Refuse("needs node 1".into()), |it| Verdict::Node(NodeId(it), "".into()))
     }
-    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
+    fn observer(&self) -> &dyn headwater_metadata::PlacementObserver {
+        &()
+    }
     fn engine(&self) -> Digest {
         Digest::BUILTIN
     }
@@ -114,7 +116,7 @@ impl World {
         let count = steps.len();
         for Step { transfer: Move { stream, epoch, source, target, .. }, command, .. } in steps {
             self.apply(1, command);
-            self.apply(source.0, Command::Close { stream, epoch, end: Position(0), touched_ms: 0 });
+            self.apply(source.0, Command::Release { stream, epoch, end: Position(0), touched_ms: 0 });
             self.apply(target.0, self.cluster.state.open_command(stream, epoch));
         }
         count

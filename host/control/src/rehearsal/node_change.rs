@@ -42,7 +42,7 @@ pub fn node_change(
         report.forbidden += u64::from(becomes_forbidden(&planner, before, after, &case.stream));
 
         let previous = case.stream.ownership.last_node();
-        let ownership = previous.map_or(Ownership::Unplaced, Ownership::Closed);
+        let ownership = previous.map_or(Ownership::Unplaced, Ownership::Released);
         let stream = Stream { ownership, ..Stream::clone(&case.stream) };
         let trigger = if previous.is_some() { Trigger::Revival } else { Trigger::FirstUse };
         let proposer = case.proposer.or(previous).unwrap_or(node);

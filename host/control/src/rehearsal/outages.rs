@@ -186,7 +186,7 @@ impl<'a> Outages<'a> {
             }
             loss.layout.describe_groups(context, Some(node));
         }
-        let stream = Stream { ownership: Ownership::Closed(node), ..stream.clone() };
+        let stream = Stream { ownership: Ownership::Released(node), ..stream.clone() };
         Question { stream, proposer, trigger, context }
     }
 

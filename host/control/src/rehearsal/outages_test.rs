@@ -20,7 +20,7 @@ impl Placement for Counting {
         Verdict::Node(least_ratio::choose(request.candidates).unwrap(), "".into())
     }
 
-    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
+    headwater_metadata::plain_placement!();
 
     fn engine(&self) -> Digest {
         Digest::BUILTIN

@@ -63,7 +63,7 @@ impl Situation {
         let proposer = self.proposer(view, participants, &candidates);
         let ownership = match trigger {
             Trigger::FirstUse => Ownership::Unplaced,
-            _ => Ownership::Closed(participants.owner),
+            _ => Ownership::Released(participants.owner),
         };
         let stream = Stream { ownership, ..participants.stream.clone() };
         let Ok(mut context) = view.context(placement, &stream) else {

@@ -87,7 +87,7 @@ fn regression(
     id: StreamId,
     event: &Event,
 ) -> Option<String> {
-    let ownership = event.from.map_or(Ownership::Unplaced, Ownership::Closed);
+    let ownership = event.from.map_or(Ownership::Unplaced, Ownership::Released);
     let stream = Stream { ownership, ..Stream::clone(view.stream(id)?) };
     let harm = |view: &View| Harm::of(&view.decide(placement, me, &stream, &view.choices(), event.trigger));
     let decision = &event.decision;

@@ -149,7 +149,7 @@ impl<'a> Cluster<'a> {
 
     fn close(&mut self, node: NodeId, stream: StreamId) -> Result<(), Error> {
         let epoch = self.state.stream(stream).ok_or(Rejection::NoStream(stream))?.epoch;
-        self.propose(node, Command::Close { stream, epoch, end: Position(0), touched_ms: 0 }).map(drop)
+        self.propose(node, Command::release(stream, epoch, Position(0), 0, None)).map(drop)
     }
 
     /// Proposes as `node`, or as any other node if it has no session.

@@ -14,13 +14,13 @@ use crate::channel::Channels;
 use crate::compression::Compression;
 use crate::counters::CounterSnapshot;
 use crate::handlers::json_splitter::JsonSplitter;
-use crate::observation::{RequestLatency, RequestStats, Traffic};
+use crate::observation::{RequestLatency, RequestStats};
 use crate::process::ProcessRoutes;
 use crate::process::probe::ProbeCheck;
 use crate::settings::Settings;
 use crate::shared::{Padded, Shared};
 use arc_swap::ArcSwapOption;
-use headwater_env::Env;
+use headwater_env::{Env, HistogramSnapshot};
 use headwater_metadata::NodeId;
 use headwater_node_auth::{Authenticator, RefusalLog};
 use headwater_node_peer::{Peers, Watermarks};
@@ -29,7 +29,6 @@ use headwater_node_subscriptions::Subscriptions;
 use headwater_node_traces::Tracer;
 use headwater_policy::Policies;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
@@ -183,9 +182,9 @@ impl Frontend {
         self.shared.tracer.as_ref().map(Tracer::counters)
     }
 
-    /// The request totals.
-    pub fn traffic(&self) -> Traffic {
-        self.shared.stats.traffic(self.shared.counters.requests.load(Relaxed))
+    /// The latency of the append requests that this node served.
+    pub fn append_latency(&self) -> HistogramSnapshot {
+        self.shared.stats.append_latency()
     }
 
     /// The request latencies, always with the same labels.

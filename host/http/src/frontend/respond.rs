@@ -231,7 +231,7 @@ impl Frontend {
         if status.is_server_error() && status != StatusCode::INSUFFICIENT_STORAGE {
             count(&self.shared.counters.failed);
             if sender == Sender::Client {
-                self.shared.stats.count_error();
+                count(&self.shared.counters.server_errors);
             }
         }
     }

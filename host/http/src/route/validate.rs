@@ -32,7 +32,7 @@ pub fn ownership(effective: Effective) -> Ownership {
         Effective::Placed(node) => Ownership::Placed(node),
         Effective::Opened(session) => Ownership::Opened(session.node),
         Effective::Transferring(t) => Ownership::Transferring { source: t.source, target: t.target },
-        Effective::Closed(node) => Ownership::Closed(node),
+        Effective::Released(node) => Ownership::Closed(node),
     }
 }
 
@@ -112,8 +112,8 @@ mod tests {
             (Effective::Placed(HERE), Decision::Here),
             (Effective::Placed(OTHER), Decision::Redirect(OTHER)),
             (Effective::Unplaced, Decision::Here),
-            (Effective::Closed(HERE), Decision::Here),
-            (Effective::Closed(OTHER), Decision::Here),
+            (Effective::Released(HERE), Decision::Here),
+            (Effective::Released(OTHER), Decision::Here),
         ]
     }
 

@@ -32,7 +32,7 @@ impl State {
         for (session, streams) in self.derived.open.clone() {
             for id in streams {
                 self.change_stream(id, |stream| {
-                    stream.ownership = Ownership::Closed(session.node);
+                    stream.ownership = Ownership::Released(session.node);
                     stream.transfer = None;
                     stream.touched_ms = stream.touched_ms.max(now_ms);
                 });

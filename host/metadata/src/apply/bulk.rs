@@ -7,7 +7,7 @@ use crate::model::{Run, Stream, StreamId, SubscriptionId};
 use crate::state::State;
 
 impl State {
-    /// Adds closed streams, which get the next ids. The subscription has read each to its end.
+    /// Adds released streams, which get the next ids. The subscription has read each to its end.
     pub fn add_read_streams(&mut self, streams: Vec<(Stream, Vec<Run>)>, subscription: SubscriptionId) {
         let mut ends = Vec::new();
         for (mut stream, runs) in streams {

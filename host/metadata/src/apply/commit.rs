@@ -223,7 +223,7 @@ impl Apply<'_> {
         }
 
         if copies.is_empty() {
-            self.release(id);
+            self.free_runs(id);
         } else {
             let replaced = self.state.replace_runs(id, from.start..from.end, &copies);
             self.state.unlink(replaced);

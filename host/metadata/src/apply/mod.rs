@@ -17,7 +17,7 @@ mod erasure;
 mod health;
 mod lineages;
 mod nodes;
-mod open_close;
+mod ownership;
 mod pins;
 mod place;
 mod policies;
@@ -109,10 +109,10 @@ impl State {
         let mut asks = false;
         let mut evicted = Vec::new();
         for command in &batch.commands {
+            if let Some(policy) = command.as_activate() {
+                decides = policy != Digest::BUILTIN;
+            }
             match command {
-                Command::ActivatePolicy { policy, .. }
-                | Command::ActivateConfigured { policy, .. }
-                | Command::ActivateOnProbation { policy, .. } => decides = *policy != Digest::BUILTIN,
                 // A rollback can also switch from the built-in rule to a policy.
                 Command::RollBackPolicy { .. } | Command::EndProbation { .. } => decides = true,
                 _ if command.calls_policy() => asks |= decides,
@@ -238,9 +238,9 @@ impl Apply<'_> {
             }
             Open { stream, epoch } => self.open(*stream, *epoch, None),
             OpenChecked { stream, epoch, basis } => self.open(*stream, *epoch, Some(*basis)),
-            Close { stream, epoch, end, touched_ms } => self.close(*stream, *epoch, *end, *touched_ms),
-            CloseWithRenewal { stream, epoch, end, touched_ms, renewal } => {
-                let done = self.close(*stream, *epoch, *end, *touched_ms)?;
+            Release { stream, epoch, end, touched_ms } => self.release(*stream, *epoch, *end, *touched_ms),
+            ReleaseWithRenewal { stream, epoch, end, touched_ms, renewal } => {
+                let done = self.release(*stream, *epoch, *end, *touched_ms)?;
                 if matches!(done, Done::Applied(_)) {
                     self.state.renew_close_timer(*stream, *renewal);
                 }

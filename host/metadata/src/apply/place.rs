@@ -75,7 +75,14 @@ impl Apply<'_> {
             }
             Some(node) => {
                 let chosen = Chosen { node, by, failed };
-                self.placement.placed(self.state, stream, self.by.node, &candidates, chosen, cause);
+                self.placement.observer().placed(
+                    self.state,
+                    stream,
+                    self.by.node,
+                    &candidates,
+                    chosen,
+                    cause,
+                );
                 self.state.loads.modify(&node, |reported| reported.placed_since += 1);
                 if is_checked {
                     self.approve(id, node);
@@ -195,7 +202,7 @@ impl Apply<'_> {
             let policy = self.state.active.policy;
             let activation = self.state.active.index;
             self.state.history.push(id, Event { index, at_ms, trigger, from, policy, activation, decision });
-            self.placement.decided(self.state, id, self.by.node);
+            self.placement.observer().decided(self.state, id, self.by.node);
         }
     }
 }

@@ -3,7 +3,7 @@
 //! Recovery arrives in bounded parts from any registered session, possibly two at once. Each stream is
 //! checked separately: one that is no longer open in that session and epoch was already released.
 
-use super::open_close::release_ownership;
+use super::ownership::release_ownership;
 use super::{Apply, CommandResult, Done};
 use crate::closing::{CloseReasons, Renewal};
 use crate::command::{Answer, Recovered, Rejection};
@@ -24,7 +24,7 @@ impl Apply<'_> {
 
         let owner = match retired.keeps_streams() {
             true => Ownership::Placed(session.node),
-            false => Ownership::Closed(session.node),
+            false => Ownership::Released(session.node),
         };
         // Restored if the last part is rejected. The clone only increments a few reference counts.
         let before = last.then(|| self.state.clone());

@@ -135,8 +135,8 @@ impl Apply<'_> {
             self.state.mark_remnants(id, None);
             self.state.mark_objects_of(id);
             self.state.set_checkpoints(id, &[]);
-            self.release(id);
-            self.release_for_fork(fork, start);
+            self.free_runs(id);
+            self.free_runs_of_source(fork, start);
             return Ok(Done::Applied(Answer::Done));
         }
 
@@ -149,7 +149,7 @@ impl Apply<'_> {
             self.state.change_stream(source, |source| source.forks = source.forks.saturating_sub(1));
             match self.state.stream(source) {
                 Some(it) if it.forks == 0 && it.deleted => next = Some(source),
-                _ => self.release_for_fork(stream.fork, start),
+                _ => self.free_runs_of_source(stream.fork, start),
             }
         }
         Ok(Done::Applied(Answer::Done))

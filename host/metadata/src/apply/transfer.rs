@@ -1,10 +1,10 @@
 //! Stream transfers: `Transfer`, `CompleteTransfer`, `CancelTransfer`.
 //!
 //! Only an open stream can have a pending transfer; any other is placed on the target immediately. A transfer
-//! ends when the source releases the stream (`Close`, `RecoverSession`), the target is evicted, or the stream
+//! ends when the source releases the stream (`Release`, `RecoverSession`), the target is evicted, or the stream
 //! is deleted.
 
-use super::open_close::release_ownership;
+use super::ownership::release_ownership;
 use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Rejection};
 use crate::decision::{Decision, DecisionExtension, Trigger, clean_reason};
@@ -42,7 +42,7 @@ impl Apply<'_> {
                 let transfer = Some(Transfer { source, target });
                 self.state.change_stream(id, |stream| stream.transfer = transfer);
             }
-            Ownership::Unplaced | Ownership::Placed(_) | Ownership::Closed(_) | Ownership::Refused(_) => {
+            Ownership::Unplaced | Ownership::Placed(_) | Ownership::Released(_) | Ownership::Refused(_) => {
                 self.state.change_stream(id, |stream| stream.ownership = Ownership::Placed(target));
             }
         }
@@ -59,7 +59,7 @@ impl Apply<'_> {
         Ok(Done::Applied(Answer::Done))
     }
 
-    /// Completes the transfer of a released stream. Normally redundant, because `Close` already does.
+    /// Completes the transfer of a released stream. Normally redundant, because `Release` already does.
     pub(super) fn complete_transfer(&mut self, id: StreamId, epoch: StreamEpoch) -> CommandResult {
         let stream = self.stream_at(id, epoch)?;
         if let Some(session) = self.state.waits_for_recovery(stream) {

@@ -26,8 +26,8 @@ impl Apply<'_> {
         }
         self.state.change_stream(id, |stream| stream.start = start);
         self.state.mark_remnants(id, Some(start));
-        self.release(id);
-        self.release_for_fork(fork, before);
+        self.free_runs(id);
+        self.free_runs_of_source(fork, before);
         // Trimmed data must not trigger a wake.
         self.state.notify_followers_of(id);
         Ok(Done::Applied(Answer::Done))
@@ -45,7 +45,7 @@ impl Apply<'_> {
     /// Drops source runs retained for a fork that was deleted or trimmed and used to start at `before`. The
     /// cost is linear in the number of descendant forks, so with many forks it runs only occasionally, as
     /// does the cleanup of earlier sources.
-    pub(super) fn release_for_fork(&mut self, mut fork: Option<Fork>, mut before: Position) {
+    pub(super) fn free_runs_of_source(&mut self, mut fork: Option<Fork>, mut before: Position) {
         while let Some(source) = fork.and_then(|fork| self.state.stream(fork.source)).cloned() {
             if source.forks >= MANY_FORKS {
                 if !source.forks.is_power_of_two() {
@@ -54,14 +54,14 @@ impl Apply<'_> {
                 // Also cover the forks whose cleanup was skipped, wherever they started.
                 before = Position(0);
             }
-            self.release(source.id);
+            self.free_runs(source.id);
             // Data that the source can still read must be retained by its own source anyway.
             fork = source.fork.filter(|_| before < source.start);
         }
     }
 
     /// Drops the runs before a stream's first retained position that no fork needs.
-    pub(super) fn release(&mut self, id: StreamId) {
+    pub(super) fn free_runs(&mut self, id: StreamId) {
         self.state.dropping.remove(&id);
         let Some(stream) = self.state.stream(id) else { return };
         let start = stream.start;
@@ -80,7 +80,7 @@ impl Apply<'_> {
 
     pub(super) fn drop_runs(&mut self, id: StreamId) -> CommandResult {
         if self.state.dropping.get(&id).is_some() {
-            self.release(id);
+            self.free_runs(id);
         } else if !self.state.drop_discarded(id, self.state.max_dropped_runs()) {
             return Ok(Done::Redundant(Answer::Done));
         }

@@ -117,7 +117,7 @@ impl State {
             return native(candidates, false, "");
         };
         if self.active.is_suspended() {
-            placement.suspended(policy);
+            placement.observer().suspended(policy);
             return native(candidates, true, "the policy is suspended after repeated failures");
         }
 
@@ -151,7 +151,7 @@ impl State {
                 );
             }
             Verdict::Node(node, _) => {
-                placement.not_a_candidate(policy, node);
+                placement.observer().not_a_candidate(policy, node);
                 format!("the policy failed: node {node} is not a candidate")
             }
             Verdict::Refuse(_) => "the policy failed: it was activated without refusals".to_owned(),
@@ -227,7 +227,7 @@ impl State {
             _ if live.leaving => Trigger::Shutdown,
             _ if node.empties() => Trigger::Drain,
             Ownership::Placed(_) | Ownership::Opened(_) => Trigger::Rebalance,
-            Ownership::Unplaced | Ownership::Closed(_) | Ownership::Refused(_) => Trigger::Revival,
+            Ownership::Unplaced | Ownership::Released(_) | Ownership::Refused(_) => Trigger::Revival,
         }
     }
 
@@ -303,68 +303,6 @@ impl State {
             *command = Command::PlaceDecided { stream: id, basis: self.constraints_index(), decision, added };
         }
     }
-
-    /// The command that requests an owner. It has the cause only if a policy could see it.
-    pub fn place_command(&self, stream: StreamId, cause: PlacementCause) -> Command {
-        let is_visible = self.policy_settings().can_refuse || self.active.shadow.is_some();
-        let is_first = || self.stream(stream).is_some_and(|it| self.trigger_for(it) == Trigger::FirstUse);
-        match self.version >= V16 && cause != PlacementCause::Unknown && is_visible && is_first() {
-            true => Command::PlaceFirst { stream, cause },
-            false => Command::Place { stream },
-        }
-    }
-
-    /// The command for a transfer that was checked against this state, or forced.
-    pub fn transfer_command(
-        &self,
-        stream: &Stream,
-        target: NodeId,
-        trigger: Trigger,
-        reason: impl AsRef<str>,
-    ) -> Command {
-        let epoch = stream.epoch;
-        let stream = stream.id;
-        if self.version < V15 {
-            return Command::Transfer { stream, epoch, target };
-        }
-        let basis = self.constraints_index();
-        let reason = clean_reason(reason.as_ref());
-        Command::TransferChecked {
-            stream,
-            epoch,
-            target,
-            basis,
-            trigger,
-            reason,
-            added: DecisionExtension::default(),
-        }
-    }
-
-    /// Like [`State::transfer_command`]. From cluster version 16 it also records who decided, and the stream's group.
-    pub fn decided_transfer(
-        &self,
-        stream: &Stream,
-        target: NodeId,
-        trigger: Trigger,
-        decision: &Decision,
-        group: Option<Arc<str>>,
-    ) -> Command {
-        let mut command = self.transfer_command(stream, target, trigger, &decision.reason);
-        if let Command::TransferChecked { added, .. } = &mut command
-            && self.version >= V16
-        {
-            (added.group, added.native) = (group, decision.by == Digest::BUILTIN);
-        }
-        command
-    }
-
-    /// The command with which a node opens a stream that this state lets it open.
-    pub fn open_command(&self, stream: StreamId, epoch: StreamEpoch) -> Command {
-        match self.is_enforced() {
-            true => Command::OpenChecked { stream, epoch, basis: self.constraints_index() },
-            false => Command::Open { stream, epoch },
-        }
-    }
 }
 
 fn decision(node: Option<NodeId>, by: Digest, failed: bool, reason: &str) -> Decision {
@@ -380,7 +318,7 @@ impl Ownership {
     pub fn last_node(self) -> Option<NodeId> {
         match self {
             Ownership::Unplaced => None,
-            Ownership::Placed(node) | Ownership::Closed(node) => Some(node),
+            Ownership::Placed(node) | Ownership::Released(node) => Some(node),
             Ownership::Opened(session) => Some(session.node),
             Ownership::Refused(previous) => previous,
         }

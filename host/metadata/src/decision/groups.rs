@@ -103,7 +103,7 @@ fn destination(ownership: Ownership, transfer: Option<Transfer>) -> Option<NodeI
     match ownership {
         Ownership::Placed(node) => Some(node),
         Ownership::Opened(session) => Some(transfer.map_or(session.node, |transfer| transfer.target)),
-        Ownership::Unplaced | Ownership::Closed(_) | Ownership::Refused(_) => None,
+        Ownership::Unplaced | Ownership::Released(_) | Ownership::Refused(_) => None,
     }
 }
 

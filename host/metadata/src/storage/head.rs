@@ -38,7 +38,7 @@ struct Head {
     layers: Vec<Tally>,
     streams: Tally,
     runs: RunTotals,
-    /// The streams that are unplaced, placed, open and closed.
+    /// The streams that are unplaced, placed, open and released.
     ownership: [u64; 4],
     long_name_bytes: u64,
     aliases: Vec<(Arc<str>, StreamId)>,
@@ -107,7 +107,7 @@ impl State {
             .chain(&derived.refused)
             .chain(&derived.damaged)
             .chain(derived.leaving.iter().map(|it| &it.1));
-        let Totals { unplaced, placed, opened, closed } = derived.totals;
+        let Totals { unplaced, placed, opened, released } = derived.totals;
 
         let stored = |subscription: &Arc<Subscription>| StoredSubscription {
             subscription: Subscription { cursors: Cursors::default(), ..Subscription::clone(subscription) },
@@ -127,7 +127,7 @@ impl State {
             layers,
             streams: self.streams.tally(),
             runs: derived.runs,
-            ownership: [unplaced, placed, opened, closed],
+            ownership: [unplaced, placed, opened, released],
             long_name_bytes: derived.names.long_name_bytes,
             aliases: derived.names.aliases.iter().cloned().collect(),
             indexed: indexed.copied().collect(),
@@ -172,8 +172,8 @@ impl State {
             state.index_retention(id);
         }
 
-        let [unplaced, placed, opened, closed] = head.ownership;
-        state.derived.totals = Totals { unplaced, placed, opened, closed };
+        let [unplaced, placed, opened, released] = head.ownership;
+        state.derived.totals = Totals { unplaced, placed, opened, released };
         state.derived.runs = head.runs;
         state.derived.referenced = head.added.referenced;
         state.derived.names.long_name_bytes = head.long_name_bytes;

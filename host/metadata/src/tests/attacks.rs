@@ -42,8 +42,8 @@ fn rejected_run_blocks_trim_and_close() {
     let one = session(1, 100);
     let stream = cluster.opened(one, "/s");
     let b = stream_run(stream, 1, Some(run(one, 1, 10, 20)));
-    let close = Command::Close { stream, epoch: StreamEpoch(1), end: Position(20), touched_ms: 0 };
-    let outcomes = cluster.batch(one, vec![Command::Commit { runs: vec![b], trim: WalSeq(9) }, close]);
+    let release = Command::Release { stream, epoch: StreamEpoch(1), end: Position(20), touched_ms: 0 };
+    let outcomes = cluster.batch(one, vec![Command::Commit { runs: vec![b], trim: WalSeq(9) }, release]);
     let gap = Rejection::NotContiguous { start: Position(10), end: Position(0) };
     assert_eq!(outcomes[0], Outcome::Applied(Answer::Refused(vec![(stream, gap)])));
     let not_flushed = Rejection::NotFlushed { tail: Position(20), end: Position(0) };
@@ -88,12 +88,13 @@ fn duplicate_proposals_do_not_affect_successors() {
     let commit = entry(4, Command::Commit { runs, trim: WalSeq(1) });
     let committed = cluster.entry(&commit);
     assert_eq!(cluster.entry(&commit), committed, "a retry is not an overlap");
-    let close = Command::Close { stream: successor, epoch: StreamEpoch(1), end: Position(5), touched_ms: 0 };
-    cluster.entry(&entry(5, close));
+    let release =
+        Command::Release { stream: successor, epoch: StreamEpoch(1), end: Position(5), touched_ms: 0 };
+    cluster.entry(&entry(5, release));
     cluster.entry(&open);
     assert_eq!(
         cluster.stream(successor).ownership,
-        Ownership::Closed(NodeId(1)),
+        Ownership::Released(NodeId(1)),
         "a delayed open has no effect"
     );
 }
@@ -175,7 +176,7 @@ fn evicting_the_target_leaves_no_transfer() {
     let b = cluster.opened(one, "/b");
     applied(cluster.transfer(one, a, 1, 2));
     applied(cluster.transfer(one, b, 1, 2));
-    applied(cluster.close(one, b, 1, 0));
+    applied(cluster.release(one, b, 1, 0));
     applied(cluster.evict(three, session(2, 100)));
     assert_eq!(cluster.effective(a), Effective::Opened(one));
     assert_eq!(cluster.effective(b), Effective::Unplaced, "placed on an evicted node");
@@ -196,8 +197,8 @@ fn third_node_open_leaves_no_transfer() {
     let stream = cluster.opened(one, "/s");
     applied(cluster.transfer(one, stream, 1, 2));
     assert_eq!(rejected(cluster.open(three, stream, 1)), Rejection::OpenElsewhere(one));
-    applied(cluster.close(one, stream, 1, 0));
-    assert_eq!(cluster.state.transfer_count(), 0, "the close completed the transfer");
+    applied(cluster.release(one, stream, 1, 0));
+    assert_eq!(cluster.state.transfer_count(), 0, "the release completed the transfer");
     assert_eq!(applied(cluster.open(three, stream, 1)), Answer::Opened(StreamEpoch(2)));
     let complete = Command::CompleteTransfer { stream, epoch: StreamEpoch(1) };
     let stale = Rejection::StreamEpoch { named: StreamEpoch(1), actual: StreamEpoch(2) };
@@ -260,12 +261,12 @@ fn stale_expiry_spares_a_reopened_stream() {
     let one = session(1, 100);
     let three = session(3, 100);
     let stream = cluster.opened(one, "/s");
-    applied(cluster.close(one, stream, 1, 0));
+    applied(cluster.release(one, stream, 1, 0));
     applied(cluster.open(one, stream, 1));
-    applied(cluster.close(one, stream, 2, 0));
+    applied(cluster.release(one, stream, 2, 0));
     let late = Rejection::StreamEpoch { named: StreamEpoch(1), actual: StreamEpoch(2) };
     assert_eq!(rejected(cluster.delete(three, stream, 1)), late);
-    assert_eq!(cluster.stream(stream).touched_ms, 5_000, "a close carries the last touch");
+    assert_eq!(cluster.stream(stream).touched_ms, 5_000, "a release carries the last touch");
 }
 
 /// A fork at a tail that is only in the WAL, and a fork by a former owner.
@@ -284,14 +285,14 @@ fn fork_requires_committed_data_and_ownership() {
     };
     let beyond = Rejection::ForkPoint { start: Position(0), end: Position(10) };
     assert_eq!(rejected(cluster.propose(one, fork(1, 15))), beyond);
-    applied(cluster.close(one, source, 1, 10));
+    applied(cluster.release(one, source, 1, 10));
     applied(cluster.open(two, source, 1));
     let stale = Rejection::StreamEpoch { named: StreamEpoch(1), actual: StreamEpoch(2) };
     assert_eq!(rejected(cluster.propose(one, fork(1, 10))), stale);
     assert_eq!(rejected(cluster.propose(one, fork(2, 10))), Rejection::OpenElsewhere(two));
 }
 
-/// The owner's close or delete was applied but the response was lost, and a new owner or stream exists.
+/// The owner's release or delete was applied but the response was lost, and a new owner or stream exists.
 ///
 /// Cases: ATT-16.
 #[test]
@@ -301,7 +302,7 @@ fn former_owner_commands_are_rejected() {
     let two = session(2, 100);
     let closed = cluster.opened(one, "/closed");
     let deleted = cluster.opened(one, "/deleted");
-    applied(cluster.close(one, closed, 1, 0));
+    applied(cluster.release(one, closed, 1, 0));
     applied(cluster.delete(one, deleted, 1));
     applied(cluster.open(two, closed, 1));
     let successor = cluster.create(two, "/deleted");
@@ -312,7 +313,7 @@ fn former_owner_commands_are_rejected() {
     assert_eq!(cluster.stream(successor).end, Position(0));
     assert_eq!(cluster.state.progress(one).map(|it| it.trim), Some(WalSeq(0)));
     let late = Rejection::NotOpen(one);
-    assert_eq!(rejected(cluster.close(one, closed, 1, 0)), late);
+    assert_eq!(rejected(cluster.release(one, closed, 1, 0)), late);
     let stale = Rejection::StreamEpoch { named: StreamEpoch(1), actual: StreamEpoch(2) };
     assert_eq!(rejected(cluster.delete(one, closed, 1)), stale);
     assert_eq!(rejected(cluster.delete(one, closed, 2)), Rejection::OpenElsewhere(two));
@@ -373,7 +374,7 @@ fn partial_recovery_does_not_block_commits() {
     }
     applied(cluster.recover(three, two, vec![], true));
     redundant(cluster.recover(one, two, vec![], true));
-    assert!(streams.iter().all(|stream| cluster.stream(*stream).ownership == Ownership::Closed(NodeId(2))));
+    assert!(streams.iter().all(|stream| cluster.stream(*stream).ownership == Ownership::Released(NodeId(2))));
 }
 
 /// Some of the recovered streams have a gap.

@@ -47,7 +47,7 @@ fn only_the_first_open_of_a_live_session_is_adopted() {
     let [new, deleted, released] = ["/new", "/deleted", "/released"].map(|name| cluster.create(by, name));
     applied(cluster.delete(by, deleted, 0));
     applied(cluster.open(by, released, 0));
-    applied(cluster.close(by, released, 1, 0));
+    applied(cluster.release(by, released, 1, 0));
     let mut state = cluster.state;
     state.adopt_first_open(session(2, 10), new);
     assert_eq!(state.totals().opened, 0);

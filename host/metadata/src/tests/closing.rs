@@ -47,7 +47,7 @@ fn only_streams_without_an_owner_are_due() {
     applied(cluster.open(ME, id, 0));
     assert_eq!(cluster.timers(), []);
     let renewal = Renewal { started_ms: 3_000, recorded_ms: 4_000 };
-    let release = Command::CloseWithRenewal {
+    let release = Command::ReleaseWithRenewal {
         stream: id,
         epoch: StreamEpoch(1),
         end: Position(0),
@@ -75,7 +75,7 @@ fn the_first_close_keeps_its_reason_and_ends_the_timer() {
     applied(cluster.open(ME, id, 0));
     cluster.commit_close(id, CloseReason::Stopped);
     cluster.commit_close(id, CloseReason::Abandoned);
-    applied(cluster.close(ME, id, 1, 0));
+    applied(cluster.release(ME, id, 1, 0));
     assert_eq!(cluster.state.close_reason(id), Some(CloseReason::Stopped));
     assert_eq!(cluster.state.close_after(id), Some(5));
     assert_eq!(cluster.timers(), []);

@@ -121,7 +121,7 @@ fn stale_transfer_does_not_reach_the_target() {
     applied(cluster.propose(ONE, transfer.clone()));
     label(&mut cluster, 2, "other");
     assert_eq!(rejected(cluster.propose(ONE, transfer)), Rejection::StaleDecision);
-    applied(cluster.close(ONE, stream, 1, 0));
+    applied(cluster.release(ONE, stream, 1, 0));
     assert_eq!(cluster.effective(stream), Effective::Unplaced);
     assert_eq!(placed(cluster.place(ONE, stream)), owner(1));
 }

@@ -59,7 +59,9 @@ fn variant_names_and_positions_are_pinned() {
          ActivatePolicy LimitFaults RollBackPolicy ShadowPolicy RemovePolicy Report RefusePolicy \
          ResetPlacement Leave Subscribe GiveUp KeepLog PruneArchive Pin RemoveNode ReadmitNode \
          PruneSessions ActivateConfigured ShadowConfigured PlaceDecided OpenChecked TransferChecked \
-         Advertise SetAutoRebalance Merge Access",
+         Advertise SetAutoRebalance Merge Access UseWalStore PlaceFirst SetDefaults SeeWalServer SetHealth \
+         BoundLease ActivateOnProbation EndProbation SetQuota DropRuns CommitLayered Erasure CreatePlaced \
+         CreateWithClosing CloseWithRenewal RecoverWithReasons CreateOpened",
     );
 
     check_variants::<Piece>("Run Checkpoint");

@@ -98,7 +98,7 @@ fn a_group_follows_transfers_and_ends_with_its_last_owner() {
     assert_eq!(groups_per_node(&cluster), [0, 0, 1]);
     applied(cluster.propose(ONE, Command::CancelTransfer { stream, epoch: StreamEpoch(1) }));
     assert_eq!(groups_per_node(&cluster), [1, 0, 0]);
-    applied(cluster.close(ONE, stream, 1, 0));
+    applied(cluster.release(ONE, stream, 1, 0));
     assert!(cluster.state.groups.members.map().is_empty());
     assert_eq!(["/b/1", "/a/2", "/a/1"].map(|name| place(&mut cluster, name)), [1, 2, 2]);
 }

@@ -45,7 +45,7 @@ fn only_a_stream_that_is_opened_gets_a_new_lineage() {
 
     let lineage = cluster.stream(written).offsets;
     assert!(lineage.0 > u64::from(u32::MAX));
-    applied(cluster.close(second, written, 2, 5));
+    applied(cluster.release(second, written, 2, 5));
     reopen(&mut cluster, second, written);
     assert_eq!(cluster.stream(written).offsets, lineage, "one lineage serves until the next restore");
 

@@ -34,6 +34,7 @@ mod subscriptions;
 mod transfers;
 mod trims;
 mod upgrades;
+mod variants;
 mod wal_stores;
 
 use crate::decision::{Config, GroupRequest, Inputs, PlaceRequest, Verdict};
@@ -59,6 +60,12 @@ impl Fake {
     }
 }
 
+impl PlacementObserver for Fake {
+    fn not_a_candidate(&self, _: Digest, named: NodeId) {
+        self.invalid.lock().expect("not poisoned").push(named);
+    }
+}
+
 impl Placement for Fake {
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
         let mut calls = self.calls.lock().expect("not poisoned");
@@ -77,8 +84,8 @@ impl Placement for Fake {
         Ok(self.group.and_then(|group| group(request.name)))
     }
 
-    fn not_a_candidate(&self, _: Digest, named: NodeId) {
-        self.invalid.lock().expect("not poisoned").push(named);
+    fn observer(&self) -> &dyn PlacementObserver {
+        self
     }
 
     fn engine(&self) -> Digest {
@@ -270,10 +277,10 @@ impl Cluster {
         stream
     }
 
-    pub(crate) fn close(&mut self, by: Session, stream: StreamId, epoch: u64, end: u64) -> Outcome {
+    pub(crate) fn release(&mut self, by: Session, stream: StreamId, epoch: u64, end: u64) -> Outcome {
         let epoch = StreamEpoch(epoch);
         let end = Position(end);
-        self.propose(by, Command::Close { stream, epoch, end, touched_ms: 5_000 })
+        self.propose(by, Command::Release { stream, epoch, end, touched_ms: 5_000 })
     }
 
     pub(crate) fn commit(&mut self, by: Session, runs: Vec<StreamRun>, trim: u64) -> Outcome {

@@ -133,10 +133,10 @@ fn disown_closes_a_replaced_sessions_streams() {
     assert_eq!(cluster.effective(stream), Effective::Placed(NodeId(2)));
     applied(cluster.propose(one, Command::Disown { session: old }));
     redundant(cluster.propose(one, Command::Disown { session: old }));
-    assert_eq!(cluster.effective(stream), Effective::Closed(NodeId(2)));
+    assert_eq!(cluster.effective(stream), Effective::Released(NodeId(2)));
     assert_eq!(cluster.state.waits_for_recovery(cluster.stream(stream)), Some(old));
     applied(cluster.recover(one, old, vec![recovered(stream, 1, None)], true));
-    assert_eq!(cluster.stream(stream).ownership, Ownership::Closed(NodeId(2)));
+    assert_eq!(cluster.stream(stream).ownership, Ownership::Released(NodeId(2)));
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn heartbeat_eviction_records_reason_and_closes_streams() {
     assert_eq!(rejected(cluster.entry(&Entry::Silent(unknown)).remove(0)), Rejection::NoSession(unknown));
     let why = |session| cluster.state.retired(session).unwrap().why;
     assert_eq!((why(session(2, 100)), why(session(3, 100))), (RetiredBy::Silent, RetiredBy::Evicted));
-    assert_eq!(cluster.effective(stream), Effective::Closed(NodeId(2)));
+    assert_eq!(cluster.effective(stream), Effective::Released(NodeId(2)));
 }
 
 #[test]
@@ -196,7 +196,7 @@ fn one_of_each(stream: StreamId) -> Vec<Command> {
         Command::DeleteStream { stream, epoch },
         Command::Place { stream },
         Command::Open { stream, epoch },
-        Command::Close { stream, epoch, end: Position(0), touched_ms: 1 },
+        Command::Release { stream, epoch, end: Position(0), touched_ms: 1 },
         Command::Commit { runs: vec![stream_run(stream, 1, Some(run(by, 0, 0, 1)))], trim: WalSeq(1) },
         Command::Transfer { stream, epoch, target: NodeId(2) },
         Command::CompleteTransfer { stream, epoch },
@@ -258,7 +258,7 @@ fn newly_placed_lists_previous_ownership() {
     applied(cluster.transfer(one, kept, 0, 2));
     let before = cluster.state.view();
     applied(cluster.transfer(one, moved, 1, 2));
-    applied(cluster.close(one, moved, 1, 0));
+    applied(cluster.release(one, moved, 1, 0));
     applied(cluster.transfer(one, placed, 0, 2));
     let came: Vec<_> = cluster.state.newly_placed(&before, NodeId(2)).collect();
     assert_eq!(came, [(moved, Some(Ownership::Opened(one))), (placed, Some(Ownership::Unplaced))]);

@@ -104,8 +104,8 @@ fn open_checks_and_increments_the_epoch() {
     assert_eq!(applied(cluster.open(one, stream, 0)), Answer::Opened(StreamEpoch(1)));
     assert_eq!(redundant(cluster.open(one, stream, 0)), Answer::Opened(StreamEpoch(1)));
     assert_eq!(rejected(cluster.open(two, stream, 1)), Rejection::OpenElsewhere(one));
-    applied(cluster.close(one, stream, 1, 0));
-    assert_eq!(cluster.effective(stream), Effective::Closed(NodeId(1)));
+    applied(cluster.release(one, stream, 1, 0));
+    assert_eq!(cluster.effective(stream), Effective::Released(NodeId(1)));
     let late = Rejection::StreamEpoch { named: StreamEpoch(0), actual: StreamEpoch(1) };
     assert_eq!(rejected(cluster.open(two, stream, 0)), late, "a delayed duplicate has no effect");
     assert_eq!(applied(cluster.open(two, stream, 1)), Answer::Opened(StreamEpoch(2)));
@@ -124,29 +124,29 @@ fn open_overrides_the_placement() {
 }
 
 #[test]
-fn close_requires_a_committed_tail() {
+fn release_requires_a_committed_tail() {
     let mut cluster = Cluster::of(2);
     let one = session(1, 100);
     let two = session(2, 100);
     let stream = cluster.opened(one, "/s");
     let why = Rejection::NotFlushed { tail: Position(5), end: Position(0) };
-    assert_eq!(rejected(cluster.close(one, stream, 1, 5)), why);
+    assert_eq!(rejected(cluster.release(one, stream, 1, 5)), why);
     applied(cluster.commit_one(one, stream, 1, run(one, 0, 0, 5)));
-    assert_eq!(rejected(cluster.close(two, stream, 1, 5)), Rejection::NotOpen(two));
+    assert_eq!(rejected(cluster.release(two, stream, 1, 5)), Rejection::NotOpen(two));
     let wrong = Rejection::StreamEpoch { named: StreamEpoch(2), actual: StreamEpoch(1) };
-    assert_eq!(rejected(cluster.close(one, stream, 2, 5)), wrong);
-    applied(cluster.close(one, stream, 1, 5));
-    redundant(cluster.close(one, stream, 1, 5));
+    assert_eq!(rejected(cluster.release(one, stream, 2, 5)), wrong);
+    applied(cluster.release(one, stream, 1, 5));
+    redundant(cluster.release(one, stream, 1, 5));
     assert_eq!(cluster.stream(stream).touched_ms, 5_000, "the close records the last access");
     assert_eq!(cluster.assigned(1), 0);
 }
 
 #[test]
-fn a_closed_stream_can_be_placed_again() {
+fn a_released_stream_can_be_placed_again() {
     let mut cluster = Cluster::of(2);
     let two = session(2, 100);
     let stream = cluster.opened(two, "/s");
-    applied(cluster.close(two, stream, 1, 0));
+    applied(cluster.release(two, stream, 1, 0));
     assert_eq!(placed(cluster.place(two, stream)), Answer::Owner(NodeId(1)));
     assert_eq!(cluster.stream(stream).epoch, StreamEpoch(1));
 }
@@ -160,9 +160,9 @@ fn totals_follow_every_kind_of_ownership() {
     applied(cluster.place(one, placed));
     cluster.opened(one, "/opened");
     let closed = cluster.opened(one, "/closed");
-    applied(cluster.close(one, closed, 1, 0));
+    applied(cluster.release(one, closed, 1, 0));
     let totals = cluster.state.totals();
-    assert_eq!((totals.unplaced, totals.placed, totals.opened, totals.closed), (1, 1, 1, 1));
+    assert_eq!((totals.unplaced, totals.placed, totals.opened, totals.released), (1, 1, 1, 1));
     assert_eq!(cluster.state.open_in(one).count(), 1);
     assert_eq!(cluster.state.placed_on(NodeId(1)).collect::<Vec<_>>(), [placed]);
     assert_eq!(cluster.state.assigned(NodeId(1)), Assigned { placed: 1, opened: 1 });

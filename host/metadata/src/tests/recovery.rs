@@ -11,7 +11,8 @@ fn skipped(answer: Answer) -> Vec<(StreamId, Rejection)> {
 
 #[test]
 fn recovery_closes_evicted_and_keeps_replaced_streams() {
-    for (replaced, expected) in [(false, Ownership::Closed(NodeId(2))), (true, Ownership::Placed(NodeId(2)))]
+    for (replaced, expected) in
+        [(false, Ownership::Released(NodeId(2))), (true, Ownership::Placed(NodeId(2)))]
     {
         let mut cluster = Cluster::of(2);
         let one = session(1, 100);
@@ -23,7 +24,10 @@ fn recovery_closes_evicted_and_keeps_replaced_streams() {
         };
 
         let seen = cluster.effective(stream);
-        assert_eq!(seen, if replaced { Effective::Placed(NodeId(2)) } else { Effective::Closed(NodeId(2)) });
+        assert_eq!(
+            seen,
+            if replaced { Effective::Placed(NodeId(2)) } else { Effective::Released(NodeId(2)) }
+        );
         assert_eq!(cluster.state.waits_for_recovery(cluster.stream(stream)), Some(old));
         assert_eq!(rejected(cluster.open(one, stream, 1)), Rejection::WaitsForRecovery(old));
         assert_eq!(rejected(cluster.delete(one, stream, 1)), Rejection::WaitsForRecovery(old));
@@ -147,7 +151,7 @@ fn invalid_streams_are_skipped() {
         (StreamId(99), Rejection::NoStream(StreamId(99))),
     ];
     assert_eq!(skipped(answer), expected);
-    assert_eq!(cluster.stream(streams[3]).ownership, Ownership::Closed(NodeId(2)));
+    assert_eq!(cluster.stream(streams[3]).ownership, Ownership::Released(NodeId(2)));
     assert_eq!(rejected(cluster.recover(one, old, vec![], true)), Rejection::StillOpen(4));
 }
 
@@ -237,7 +241,7 @@ fn lost_checkpoint_releases_stream_as_damaged() {
     applied(cluster.propose(one, give_up(1)));
     let given_up = cluster.stream(stream);
     assert_eq!((given_up.damaged, given_up.end, given_up.checkpoint), (true, Position(5), None));
-    assert_eq!(given_up.ownership, Ownership::Closed(NodeId(1)));
+    assert_eq!(given_up.ownership, Ownership::Released(NodeId(1)));
     assert_eq!(cluster.state.unlinked().collect::<Vec<_>>(), [object(one, 1)]);
     assert_eq!(rejected(cluster.open(two, stream, 1)), Rejection::Damaged(Position(5)));
     applied(cluster.propose(two, Command::AcceptLoss { stream, epoch: StreamEpoch(1), now_ms: 0 }));

@@ -69,7 +69,7 @@ pub(super) fn changed_by_most_commands() -> Cluster {
     let accept = Command::AcceptLoss { stream: moving, epoch: StreamEpoch(1), now_ms: 9_500 };
     applied(cluster.propose(one, accept));
 
-    applied(cluster.close(four, long, 1, 110));
+    applied(cluster.release(four, long, 1, 110));
     applied(cluster.transfer(one, long, 1, 2));
     placed(cluster.place(one, fork));
     applied(cluster.set(one, 1, Some(3), None));

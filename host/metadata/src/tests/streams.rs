@@ -122,7 +122,7 @@ fn any_node_deletes_an_unopened_stream() {
     applied(cluster.place(one, placed));
     applied(cluster.delete(two, placed, 0));
     let closed = cluster.opened(one, "/closed");
-    applied(cluster.close(one, closed, 1, 0));
+    applied(cluster.release(one, closed, 1, 0));
     applied(cluster.delete(two, closed, 1));
     assert_eq!(cluster.state.totals().total(), 0);
     assert_eq!((cluster.assigned(1), cluster.assigned(2)), (0, 0));
@@ -248,8 +248,9 @@ fn expired_lists_only_unopened_streams() {
     assert_eq!(over(&cluster, 7_000), [early, at]);
     applied(cluster.open(one, early, 0));
     assert_eq!(over(&cluster, u64::MAX), [at, late], "the owner expires an open stream");
-    let close = Command::Close { stream: early, epoch: StreamEpoch(1), end: Position(0), touched_ms: 6_000 };
-    applied(cluster.propose(one, close));
+    let release =
+        Command::Release { stream: early, epoch: StreamEpoch(1), end: Position(0), touched_ms: 6_000 };
+    applied(cluster.propose(one, release));
     assert_eq!(over(&cluster, 10_999), [at, late], "renewed by the last touch");
     assert_eq!(over(&cluster, 11_000), [at, late, early]);
     applied(cluster.delete(one, at, 0));

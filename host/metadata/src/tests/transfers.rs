@@ -30,7 +30,7 @@ fn open_stream_transfers_on_release() {
     assert_eq!(rejected(cluster.open(two, stream, 1)), Rejection::OpenElsewhere(one), "not yet released");
     let too_early = cluster.propose(three, complete(stream, 1));
     assert_eq!(rejected(too_early), Rejection::OpenElsewhere(one));
-    applied(cluster.close(one, stream, 1, 0));
+    applied(cluster.release(one, stream, 1, 0));
     assert_eq!(cluster.effective(stream), Effective::Placed(NodeId(2)));
     redundant(cluster.propose(three, complete(stream, 1)));
     applied(cluster.open(two, stream, 1));
@@ -47,7 +47,7 @@ fn unopened_stream_transfers_immediately() {
     let placed = cluster.create(one, "/placed");
     applied(cluster.place(one, placed));
     let closed = cluster.opened(one, "/closed");
-    applied(cluster.close(one, closed, 1, 0));
+    applied(cluster.release(one, closed, 1, 0));
     for (stream, epoch) in [(unplaced, 0), (placed, 0), (closed, 1)] {
         applied(cluster.transfer(one, stream, epoch, 3));
         assert_eq!(cluster.stream(stream).ownership, Ownership::Placed(NodeId(3)));
@@ -130,7 +130,7 @@ fn evicting_both_nodes_closes_the_stream() {
     applied(cluster.transfer(one, stream, 1, 2));
     applied(cluster.evict(three, one));
     applied(cluster.evict(three, session(2, 100)));
-    assert_eq!(cluster.effective(stream), Effective::Closed(NodeId(1)));
+    assert_eq!(cluster.effective(stream), Effective::Released(NodeId(1)));
     applied(cluster.recover(three, one, vec![recovered(stream, 1, None)], true));
     applied(cluster.open(three, stream, 1));
 }

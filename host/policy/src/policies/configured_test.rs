@@ -1,8 +1,9 @@
 //! Interface 0.3.0: configuration, verdicts and failures.
 
+use super::tests::check;
 use super::*;
+use crate::Loaded;
 use crate::simulate::{Event, Setup, parse_nodes, simulate};
-use crate::{Loaded, check};
 use headwater_metadata::decision::{MAX_CONFIG, PlaceRequest, Trigger, Verdict};
 use headwater_metadata::{Candidate, Placement, StreamId, Subject};
 

@@ -1,7 +1,8 @@
 //! The optional interface: traffic, groups and warnings.
 
+use super::tests::check;
 use super::*;
-use crate::{Loaded, check};
+use crate::Loaded;
 use headwater_metadata::decision::{
     self, Context, Group, GroupRequest, Inputs, NodeContext, Rates, Traffic, Trigger, Verdict,
 };

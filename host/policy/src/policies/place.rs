@@ -15,7 +15,9 @@ use crate::{context, placement, scenario};
 use bytes::Bytes;
 use headwater_env::{Backoff, count};
 use headwater_metadata::decision::{self, Config, GroupRequest, Inputs, PlaceRequest, Trigger, Verdict};
-use headwater_metadata::{Candidate, Chosen, Digest, NodeId, Placement, State, Stream, StreamId, Subject};
+use headwater_metadata::{
+    Candidate, Chosen, Digest, NodeId, Placement, PlacementObserver, State, Stream, StreamId, Subject,
+};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -281,10 +283,6 @@ impl Placement for Policies {
         verdict
     }
 
-    fn decided(&self, state: &State, stream: StreamId, proposer: NodeId) {
-        self.decisions.decided(state, stream, proposer);
-    }
-
     fn inputs(&self, policy: Digest, config: &Config) -> Inputs {
         // Ignore a failure here, because the placement that follows fails too and reports it.
         self.run_for_apply(policy, config, |_, program| Ok(program.inputs())).unwrap_or_default()
@@ -297,6 +295,16 @@ impl Placement for Policies {
         .map_err(|fault| self.failed(request.policy, fault))
     }
 
+    fn engine(&self) -> Digest {
+        self.fingerprint
+    }
+
+    fn observer(&self) -> &dyn PlacementObserver {
+        self
+    }
+}
+
+impl PlacementObserver for Policies {
     fn arrived(&self, policy: Digest, component: &Bytes) {
         self.arrive(policy, component.clone());
     }
@@ -333,8 +341,8 @@ impl Placement for Policies {
         }
     }
 
-    fn engine(&self) -> Digest {
-        self.fingerprint
+    fn decided(&self, state: &State, stream: StreamId, proposer: NodeId) {
+        self.decisions.decided(state, stream, proposer);
     }
 }
 
@@ -366,7 +374,9 @@ impl Placement for Planner<'_> {
         self.0.group_for_plan(Purpose::DryRun, request)
     }
 
-    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
+    fn observer(&self) -> &dyn PlacementObserver {
+        &()
+    }
 
     fn engine(&self) -> Digest {
         self.0.fingerprint
@@ -390,11 +400,17 @@ impl Placement for LivePlanner<'_> {
         self.0.group_for_plan(Purpose::Live, request)
     }
 
-    fn not_a_candidate(&self, policy: Digest, named: NodeId) {
-        self.0.not_a_candidate(policy, named);
+    fn observer(&self) -> &dyn PlacementObserver {
+        self
     }
 
     fn engine(&self) -> Digest {
         self.0.fingerprint
+    }
+}
+
+impl PlacementObserver for LivePlanner<'_> {
+    fn not_a_candidate(&self, policy: Digest, named: NodeId) {
+        self.0.not_a_candidate(policy, named);
     }
 }

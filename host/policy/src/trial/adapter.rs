@@ -4,7 +4,7 @@ use super::Trial;
 use crate::engine::Limits;
 use crate::placement;
 use headwater_metadata::decision::{Config, GroupRequest, Inputs, PlaceRequest, Trigger, Verdict};
-use headwater_metadata::{Digest, NodeId, Placement};
+use headwater_metadata::{Digest, Placement, PlacementObserver};
 use std::sync::Arc;
 
 /// Runs a trial's policy and configuration, whichever the request names.
@@ -41,7 +41,9 @@ impl Placement for TrialPlacement<'_> {
         self.0.group(request.name).map_err(Verdict::Fault)
     }
 
-    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
+    fn observer(&self) -> &dyn PlacementObserver {
+        &()
+    }
 
     fn engine(&self) -> Digest {
         Digest::BUILTIN

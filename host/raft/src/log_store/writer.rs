@@ -6,7 +6,7 @@ use super::{Activity, Shared};
 use crate::error::Fatal;
 use crate::stored;
 use crate::types::{Config, LogId, Vote};
-use headwater_env::{add, count};
+use headwater_env::{LogBudget, LogLimit, add, count};
 use openraft::storage::IOFlushed;
 use redb::{Database, ReadableTable};
 use std::io;
@@ -48,8 +48,6 @@ const BATCH_BYTES: usize = 8 << 20;
 
 /// Latency at which elections and proposals start to suffer.
 const SLOW_BATCH: Duration = Duration::from_millis(200);
-/// Minimum interval between slow disk warnings.
-const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Writes and acknowledges one batch at a time. After a failure, every later write fails too.
 pub(super) async fn run(shared: Arc<Shared>, mut queue: mpsc::Receiver<Write>) {
@@ -210,7 +208,7 @@ fn contents(batch: &[Write]) -> (usize, usize) {
 /// Tracks disk latency.
 #[derive(Default)]
 struct LatencyMonitor {
-    last_warning: Option<Duration>,
+    warnings: LogLimit,
     slowest: Duration,
 }
 
@@ -225,7 +223,7 @@ impl LatencyMonitor {
 
         count(&shared.counters.log_batches_slow);
         self.slowest = self.slowest.max(took);
-        if self.last_warning.is_none_or(|last| now.saturating_sub(last) >= WARN_INTERVAL) {
+        if self.warnings.admit(now, &[LogBudget::new("slow disk", 1)]).is_some() {
             let slowest_ms = self.slowest.as_millis();
             let slow = shared.counters.snapshot().log_batches_slow;
             tracing::warn!(
@@ -233,7 +231,6 @@ impl LatencyMonitor {
                 slow,
                 "slow disk: raft log writes are delaying elections, creates and placements"
             );
-            self.last_warning = Some(now);
             self.slowest = Duration::ZERO;
         }
     }

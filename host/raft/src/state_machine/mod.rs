@@ -110,7 +110,7 @@ impl StateMachine {
         snapshots.watch(&engine_file);
         log.version().raise(state.version());
         // Replay may call a policy before it is announced to the callbacks.
-        state.policies().for_each(|policy| placement.arrived(policy.digest, &policy.component));
+        state.policies().for_each(|policy| placement.observer().arrived(policy.digest, &policy.component));
 
         let published = Published::new(&state, meta.last_log_id);
         Ok(StateMachine {
@@ -177,7 +177,7 @@ impl StateMachine {
         self.engine_file = engine_file;
         self.log.version().raise(state.version());
         for policy in state.policies() {
-            self.placement.arrived(policy.digest, &policy.component);
+            self.placement.observer().arrived(policy.digest, &policy.component);
         }
         let replaced = state.active_policy().policy != self.state.active_policy().policy;
         self.state = state;

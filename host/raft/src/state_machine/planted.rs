@@ -3,9 +3,10 @@
 //! `raft.apply.fencing.N` makes node N skip stream creations. `raft.apply.placement.N` makes it choose a
 //! different candidate than the other nodes.
 
-use bytes::Bytes;
 use headwater_metadata::decision::{Config, GroupRequest, Inputs, PlaceRequest, Verdict};
-use headwater_metadata::{Batch, Candidate, Command, Digest, Entry, NodeId, Placement, least_ratio};
+use headwater_metadata::{
+    Batch, Candidate, Command, Digest, Entry, NodeId, Placement, PlacementObserver, least_ratio,
+};
 use std::sync::Arc;
 
 /// The substitute input to apply, if a fail point is set.
@@ -21,7 +22,7 @@ pub(super) async fn diverge(
             return (entry, Arc::new(Contrary(placement)));
         });
     }
-    if has(|command| matches!(command, Command::CreateStream(_))) {
+    if has(|command| command.as_create().is_some()) {
         headwater_env::fail_point!(&format!("raft.apply.fencing.{node}"), {
             return (Arc::new(Entry::Batch(without_creates(batch))), placement);
         });
@@ -30,9 +31,9 @@ pub(super) async fn diverge(
 }
 
 fn without_creates(batch: &Batch) -> Batch {
-    let commands = batch.commands.iter().map(|command| match command {
-        Command::CreateStream(_) => Command::Forget { objects: Vec::new() },
-        other => other.clone(),
+    let commands = batch.commands.iter().map(|command| match command.as_create() {
+        Some(_) => Command::Forget { objects: Vec::new() },
+        None => command.clone(),
     });
     Batch { commands: commands.collect(), ..batch.clone() }
 }
@@ -63,12 +64,8 @@ impl Placement for Contrary {
         self.0.group(request)
     }
 
-    fn arrived(&self, policy: Digest, component: &Bytes) {
-        self.0.arrived(policy, component);
-    }
-
-    fn not_a_candidate(&self, policy: Digest, named: NodeId) {
-        self.0.not_a_candidate(policy, named);
+    fn observer(&self) -> &dyn PlacementObserver {
+        self.0.observer()
     }
 
     fn engine(&self) -> Digest {

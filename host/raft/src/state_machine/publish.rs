@@ -1,7 +1,7 @@
 //! Publishes the latest view and applied index to readers.
 
 use arc_swap::ArcSwap;
-use headwater_env::Env;
+use headwater_env::{Env, invariant};
 use headwater_metadata::{Digest, LogPoint, Policy, State, View};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -102,7 +102,12 @@ impl Published {
 
     pub(super) fn publish(&self, state: &State, last: Option<LogId>, policies_changed: bool) {
         // Record the entry first, so that any reader of the view finds it.
-        *self.last.lock() = last;
+        let previous = std::mem::replace(&mut *self.last.lock(), last);
+        invariant!(
+            previous.map(|id| id.index) <= last.map(|id| id.index),
+            "the last applied entry has gone back from {previous:?} to {last:?}"
+        );
+
         let applied = last.map_or(0, |id| id.index).max(state.index());
         self.view.store(Arc::new(state.view()));
         self.applied.send_replace(applied);

@@ -4,7 +4,7 @@ use super::journal::Entry;
 use anyhow::Result;
 use headwater_metadata::{ObjectKey, State};
 use headwater_node_archive::parts;
-use headwater_store::{Store, collect, layout};
+use headwater_store::{Pinned, Store, collect, layout};
 use object_store::path::Path;
 use std::collections::BTreeSet;
 
@@ -33,7 +33,7 @@ impl Inventory {
 
     /// Deletes the listed objects that neither `state` nor `entry` references. The caller must have
     /// written `entry` after the listing. Returns the number of data objects deleted.
-    pub async fn prune(self, store: &Store, state: &State, entry: &Entry) -> Result<u64> {
+    pub async fn prune(self, store: &Pinned, state: &State, entry: &Entry) -> Result<u64> {
         let current = entry.manifest.map(|manifest| layout::backup_state(manifest.run));
         let mut paths =
             Vec::from_iter(self.objects.into_iter().filter(|key| !state.refers_to(*key)).map(layout::data));

@@ -15,7 +15,7 @@ pub(crate) use tails::TailWriter;
 use anyhow::{Context, Result, bail, ensure};
 use headwater_metadata::State;
 use headwater_node_archive::{ArchiveError, parts};
-use headwater_store::{Store, layout};
+use headwater_store::{Pinned, Store, layout};
 use inventory::Inventory;
 use journal::{Entry, Event, Manifest};
 
@@ -51,7 +51,7 @@ pub(crate) async fn load(store: &Store) -> Result<Option<State>> {
 
 /// Stops running and future backups from changing the store. Fails unless `state`, as returned by [`load`], is
 /// still the latest backup. Idempotent.
-pub(crate) async fn seal(store: &Store, state: &State) -> Result<()> {
+pub(crate) async fn seal(store: &Pinned, state: &State) -> Result<()> {
     const CHANGED: &str = "the backup changed during the restore; rerun the restore";
     let last = journal::last(store).await?.context(CHANGED)?;
     ensure!(last.manifest.is_some_and(|manifest| manifest.index == state.index()), CHANGED);

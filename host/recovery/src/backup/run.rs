@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use headwater_metadata::State;
 use headwater_node_archive::{self as archive, current_cluster};
-use headwater_store::{Store, Stores, layout};
+use headwater_store::{Pinned, Store, Stores, layout};
 use object_store::path::Path;
 use serde::Serialize;
 use std::time::Duration;
@@ -91,7 +91,7 @@ fn taken(path: &Path) -> String {
 
 struct Run<'a, P> {
     source: &'a Store,
-    destination: &'a Store,
+    destination: &'a Pinned,
     pin: &'a P,
     progress: Progress<'a>,
 }

@@ -11,7 +11,7 @@ use headwater_env::{BoxFuture, Env, boxed};
 use headwater_metadata::{Epoch, NodeId, State};
 use headwater_node_archive::Archive;
 use headwater_raft::{ClusterId, DataDir, PeerProbe, SURVIVOR_GRACE, probe_peer};
-use headwater_store::{Generation, Store, Stores};
+use headwater_store::{Generation, Pinned, Store, Stores};
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
@@ -59,9 +59,10 @@ pub struct Restored {
 
 impl Successor {
     /// Ties a restore that is planned from now on to the current database server.
-    pub async fn pinned(self) -> Result<Successor> {
-        let stores = self.stores.with_main(self.stores.main.pinned().await?);
-        Ok(Successor { stores, ..self })
+    pub async fn pin(&mut self) -> Result<Pinned> {
+        let store = self.stores.main.pinned().await?;
+        self.stores = self.stores.with_main(&store);
+        Ok(store)
     }
 
     /// Reads the archive, unless `may_take_over` and a predecessor responds. Changes nothing.
@@ -81,13 +82,25 @@ impl Successor {
     }
 
     /// Runs the checks of `headwater restore`, and those that replace an operator's judgement. Fences nothing.
-    pub fn plan<'a>(&'a self, state: State, progress: Progress<'a>) -> BoxFuture<'a, Result<Box<Restore>>> {
+    pub fn plan<'a>(
+        &'a self,
+        store: Pinned,
+        state: State,
+        progress: Progress<'a>,
+    ) -> BoxFuture<'a, Result<Box<Restore>>> {
         Box::pin(async move {
             let stores = self.stores_for(&state).await?;
             let options = self.options.clone();
-            let restore =
-                Restore::with_state(self.env.clone(), &stores, options, self.previous, state, progress)
-                    .await?;
+            let restore = Restore::with_state(
+                self.env.clone(),
+                store,
+                &stores,
+                options,
+                self.previous,
+                state,
+                progress,
+            )
+            .await?;
             restore.check_missing_wals().map_err(needs_operator)?;
             restore.loss().map_err(needs_operator)?;
             if !self.has_served {
@@ -223,7 +236,7 @@ impl Successor {
         let record = leftovers::record(&store, next);
         let mut leases_end = Duration::ZERO;
         if let Some(generation) = self.previous {
-            let archive = self.archive(&store, generation);
+            let archive = self.archive(&store, generation).through(store.scoped_to(generation.cluster));
             try_join(record, archive.supersede()).await?;
             headwater_env::fail_point!("start.superseded");
             leases_end = clock.monotonic() + SURVIVOR_GRACE;

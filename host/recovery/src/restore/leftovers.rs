@@ -3,7 +3,7 @@
 //! Each attempt first records the generation that it will claim. Once that number is taken, one archive is garbage:
 //! the attempt's own if it lost, and otherwise the one that it replaced.
 
-use super::archive_of;
+use super::pinned_archive_of;
 use anyhow::Result;
 use headwater_store::{Generation, Store, StoreError};
 use object_store::path::Path;
@@ -42,12 +42,12 @@ pub(super) async fn delete(store: &Store, attempt: Generation) -> Result<()> {
     let store = &store.pinned().await?;
     let Some(winner) = store.generation_at(attempt.number).await? else { return Ok(()) };
     if winner != attempt {
-        archive_of(store, attempt).clear_unused().await?;
+        pinned_archive_of(store, attempt).clear_unused().await?;
     } else if let Some(number) = attempt.number.checked_sub(1)
         && let Some(replaced) = store.generation_at(number).await?
     {
         // An operator may have deleted that directory.
-        let archive = archive_of(store, replaced);
+        let archive = pinned_archive_of(store, replaced);
         if archive.is_superseded().await? {
             archive.clear_replaced().await?;
         }

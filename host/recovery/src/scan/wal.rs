@@ -5,7 +5,7 @@ use anyhow::{Context, Result};
 use futures_util::TryStreamExt;
 use headwater_metadata::{NodeId, Session, State, StreamEpoch, StreamId, View, WalFormat, WalSeq, WalStore};
 use headwater_node_stream::recover::offline::{TailReplay, WalTail};
-use headwater_store::recover::{Replayed, try_replay};
+use headwater_store::recover::{self, Replayed};
 use headwater_store::wal::seal::{SealedLog, Sealer, is_lost};
 use headwater_store::wal::{peek, reaches};
 use headwater_store::{Kind, Store, layout};
@@ -132,7 +132,7 @@ impl PendingWal {
         range: &SealedLog,
         mut visit: impl FnMut(&Replayed),
     ) -> Result<()> {
-        let mut groups = try_replay(store, range);
+        let mut groups = recover::replay(store, range);
         while let Some(group) = self.timeout(store, groups.try_next()).await?? {
             visit(&group);
         }
@@ -151,7 +151,7 @@ impl PendingWal {
         let Some(range) = range else { return Ok(Err(self.missing(view))) };
 
         let mut replay = TailReplay::new(view, self.session);
-        let mut groups = try_replay(store, &range);
+        let mut groups = recover::replay(store, &range);
         let mut first_loss = None;
         while let Some(group) = self.timeout(store, groups.try_next()).await?? {
             replay.push(&group)?;

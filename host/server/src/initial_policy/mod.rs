@@ -9,9 +9,8 @@ use crate::Components;
 use crate::config::ConfigError;
 use flags::Validated;
 use headwater_env::Env;
-use headwater_metadata::decision::Settings;
 use headwater_metadata::version::V19;
-use headwater_metadata::{Command, Outcome, Rejection, Session, StreamId, View};
+use headwater_metadata::{Outcome, Rejection, Session, StreamId, View};
 use headwater_node_stream::log::settle;
 use headwater_policy::Policies;
 use std::sync::Arc;
@@ -119,10 +118,7 @@ async fn activate(parts: &Components, session: Session, policy: Validated) -> Re
     headwater_env::fail_point!(&format!("policy.embed.{}", parts.node));
     // It has no effect if another node or an operator was faster.
     let after = Some(0);
-    let activate = match policy.settings == Settings::default() {
-        true => Command::ActivatePolicy { policy: policy.digest, after },
-        false => Command::ActivateConfigured { policy: policy.digest, settings: policy.settings, after },
-    };
+    let activate = parts.metadata.view().activate_command(policy.digest, policy.settings, after, None);
     for command in [policy.put, activate] {
         match settle(&parts.metadata.under(session), &parts.env, command).await {
             Err(_) | Ok(Outcome::Rejected(Rejection::NotRegistered { .. })) => return Ok(false),

@@ -164,7 +164,7 @@ impl Preparation<'_> {
         latest: Option<Generation>,
         reporter: &Reporter,
     ) -> anyhow::Result<Plan> {
-        let successor = self.successor(latest);
+        let mut successor = self.successor(latest);
         let progress = |step: &str| reporter.step(step);
         Ok(match decision {
             Decision::Resume { is_restored } => {
@@ -176,11 +176,13 @@ impl Preparation<'_> {
             Decision::Bootstrap => Plan::Bootstrap,
             Decision::Join(cluster) => Plan::Join(cluster),
             Decision::TakeOverOrRestore | Decision::Restore => {
-                let successor = successor.pinned().await?;
+                let store = successor.pin().await?;
                 let may_take_over = decision == Decision::TakeOverOrRestore && self.history.vacancy.is_none();
                 match successor.find_predecessor(may_take_over, &progress).await? {
                     Predecessor::Running(cluster) => Plan::TakeOver(cluster),
-                    Predecessor::Gone(state) => Plan::Restore(successor.plan(*state, &progress).await?),
+                    Predecessor::Gone(state) => {
+                        Plan::Restore(successor.plan(store, *state, &progress).await?)
+                    }
                 }
             }
             Decision::Refuse(refusal) => Plan::Refuse(refusal),
@@ -387,10 +389,10 @@ impl Preparation<'_> {
                 BootstrapError::NothingKept.into()
             }
             Refusal::EmptyStore(own) => BootstrapError::StoreWithoutCluster(own).into(),
-            Refusal::Damaged => StartFailure::NotRestored(anyhow::anyhow!(
+            Refusal::Damaged => NodeError::NotRestored(anyhow::anyhow!(
                 "the data directory is damaged, and the store holds no cluster to restore. Check --store, or set \
                  --data to a new, empty directory to bootstrap a new cluster"
-            )),
+            )).into(),
             Refusal::Preempted => StartFailure::Preempted,
         }
     }
@@ -399,7 +401,7 @@ impl Preparation<'_> {
     async fn explain(&self, error: anyhow::Error, planned: Option<Generation>) -> StartFailure {
         match self.stores.main.generation().await {
             Ok(latest) if latest != planned => StartFailure::Preempted,
-            _ => StartFailure::NotRestored(error),
+            _ => NodeError::NotRestored(error).into(),
         }
     }
 }

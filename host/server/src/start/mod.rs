@@ -28,7 +28,7 @@ pub use stages::start;
 pub(crate) use stages::{run_stages, stand_by};
 
 use crate::NodeError;
-use headwater_store::StoreError;
+use anyhow::anyhow;
 
 /// How a node has started. The stages after `directory` follow this.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,8 +59,6 @@ impl Start {
 pub enum StartFailure {
     /// No further attempt can succeed.
     Failed(NodeError),
-    /// A restore has failed for good. The public `NodeError` has no variant for that.
-    NotRestored(anyhow::Error),
     /// Another process has started or answered since this one decided to restore.
     Preempted,
     /// Starts like this one keep failing, so it leaves the service to another process for now.
@@ -79,14 +77,16 @@ impl<E: Into<NodeError>> From<E> for StartFailure {
 
 impl StartFailure {
     pub fn into_error(self) -> NodeError {
-        let reason = match self {
+        match self {
             StartFailure::Failed(error) | StartFailure::Declined(error) | StartFailure::Retry(_, error) => {
-                return error;
+                error
             }
-            StartFailure::NotRestored(error) => format!("{error:#}"),
-            StartFailure::Preempted => "another process has restored it first".to_owned(),
-            StartFailure::Held(hold) => format!("the last {} starts have failed", hold.failures),
-        };
-        StoreError::Failed { what: "restore the cluster".into(), reason }.into()
+            StartFailure::Preempted => {
+                NodeError::NotRestored(anyhow!("another process has restored it first"))
+            }
+            StartFailure::Held(hold) => {
+                NodeError::NotRestored(anyhow!("the last {} starts have failed", hold.failures))
+            }
+        }
     }
 }

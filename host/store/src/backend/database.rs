@@ -1,7 +1,7 @@
 //! What a database offers beyond an object store. PostgreSQL implements it, and so does the simulation.
 //!
 //! A failover can replace the server with a replica that lacks its last commits. A write or a delete that was decided
-//! on one server's contents must not run on another's, so it goes through a [pinned](Store::pinned) store. See
+//! on one server's contents must not run on another's, so it goes through a [`Pinned`](crate::Pinned) store. See
 //! `docs/design/postgres.md`.
 
 use crate::backend::Backend;
@@ -69,31 +69,6 @@ pub fn server_changed() -> Error {
 }
 
 impl Store {
-    /// A handle whose writes and deletes fail on any other database server than the current one. So what is read
-    /// after this call still holds where they take effect. Other stores are returned as they are.
-    pub async fn pinned(&self) -> Result<Store, StoreError> {
-        Ok(self.pinned_to(self.database_server().await?))
-    }
-
-    /// Like [`Store::pinned`], but saves a request. If the server has just changed, the first write fails.
-    pub async fn pinned_to_known_server(&self) -> Result<Store, StoreError> {
-        match self.backend().database().and_then(Database::known_server) {
-            Some(server) => Ok(self.pinned_to(Some(server))),
-            None => self.pinned().await,
-        }
-    }
-
-    fn pinned_to(&self, server: Option<Server>) -> Store {
-        // Planted bug: see tests/simulation/workloads/planted.rs.
-        headwater_env::fail_point_blocking!("bug.skip_pin", {
-            return self.clone();
-        });
-        match self.backend().database() {
-            Some(database) => self.with_pin(database.objects(server), server),
-            None => self.clone(),
-        }
-    }
-
     /// The server that a database runs on now. `None` for other stores.
     pub(crate) async fn database_server(&self) -> Result<Option<Server>, StoreError> {
         self.ask_database("identify its server", |database| async move { database.server().await }).await

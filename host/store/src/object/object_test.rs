@@ -257,7 +257,7 @@ async fn small_runs_are_merged() {
     // Nothing refers to the old ones any more.
     let orphans = collect::orphans(&sound, N1, |key| key == one.key).await.expect("listed");
     assert_eq!(orphans.len(), 12);
-    assert_eq!(collect::delete(&store, &orphans).await, orphans);
+    assert_eq!(collect::delete(&store.on_any_server(), &orphans).await, orphans);
     assert!(collect::orphans(&sound, N1, |key| key == one.key).await.expect("listed").is_empty());
     assert_eq!(whole(&store, &run, 50, 60).await.expect("read"), all[..10]);
 }
@@ -271,11 +271,11 @@ async fn garbage_collection_yields_to_failing_requests() {
     let (object, _) = object(&Keys::new(N1, 7));
     faults.add(Op::Put, "data/", Fault::Unavailable, u64::MAX);
     assert!(env.timeout(Duration::from_secs(10), put(&store, &object)).await.is_none());
-    assert!(collect::delete(&store, &[object.key]).await.is_empty());
+    assert!(collect::delete(&store.on_any_server(), &[object.key]).await.is_empty());
     assert_eq!((faults.asked(Op::Delete), store.counters().snapshot().deletes_put_off), (0, 1));
     faults.clear();
     put(&store, &object).await.expect("stored");
-    assert_eq!(collect::delete(&store, &[object.key]).await, [object.key]);
+    assert_eq!(collect::delete(&store.on_any_server(), &[object.key]).await, [object.key]);
 }
 
 /// Cases: OBJ-05.
@@ -304,8 +304,8 @@ async fn collection_stays_in_its_session_and_stops_on_errors() {
     let orphans = collect::orphans(&sound, N1, |_| false).await.expect("listed");
     assert_eq!(orphans.iter().map(|key| key.session).collect::<Vec<_>>(), [N1]);
     faults.add(Op::Delete, "data/", Fault::Unavailable, 3);
-    assert!(collect::delete(&store, &orphans).await.is_empty());
-    assert_eq!(collect::delete(&store, &orphans).await, orphans);
+    assert!(collect::delete(&store.on_any_server(), &orphans).await.is_empty());
+    assert_eq!(collect::delete(&store.on_any_server(), &orphans).await, orphans);
     faults.add(Op::List, "data/", Fault::Unavailable, 100);
     assert!(collect::orphans(&store, ten, |_| false).await.is_err(), "a failing listing is not an empty one");
 }

@@ -169,7 +169,7 @@ mod tests {
         let (store, mut pieces) = stored().await;
         let Piece::Run(run) = &mut pieces[8] else { unreachable!() };
         run.crc ^= 1;
-        crate::collect::delete(&store, &[pieces[10].object()]).await;
+        crate::collect::delete(&store.on_any_server(), &[pieces[10].object()]).await;
         let read = read_pieces(&store, &pieces[7..11], 1 << 20).await;
         assert!(matches!(
             read[..],

@@ -241,7 +241,7 @@ mod tests {
         assert_eq!(read_times(&store, &runs).await, expected.map(Ok));
         assert_eq!(store.counters().snapshot().gets, 1);
 
-        crate::collect::delete(&store, &[object.key]).await;
+        crate::collect::delete(&store.on_any_server(), &[object.key]).await;
         assert_eq!(read_times(&store, &runs[..1]).await, [Ok(times(5, &[50]))]);
     }
 }

@@ -8,6 +8,7 @@ pub(crate) mod read;
 pub(crate) mod throttle;
 pub(crate) mod whole;
 
+use crate::Pinned;
 use crate::backend::Backend;
 use crate::backend::local::SyncError;
 use crate::error::failure::{Failure, FailureKind, Reason};
@@ -99,7 +100,7 @@ impl Store {
         Failure::Transient(Reason { remedy: self.backend().network_remedy(), ..what().into() })
     }
 
-    /// One attempt to delete an object. A missing object is not an error.
+    /// One attempt to delete a probe, on any server. A missing object is not an error.
     pub(crate) async fn delete_once(&self, path: &Path) -> Result<(), Failure> {
         self.wait_for_throttle(Method::Delete).await;
         let started = self.now();
@@ -115,25 +116,6 @@ impl Store {
                 Failure::NotFound => Ok(()),
                 other => Err(other),
             },
-        }
-    }
-
-    /// Deletes garbage, in bulk if the store supports it. Missing objects are not an error. Sends nothing while
-    /// all reads and writes are failing.
-    pub(crate) async fn delete_many(&self, paths: Vec<Path>) -> Result<(), Failure> {
-        let mut backoff = self.backoff();
-        let started = self.now();
-        loop {
-            if !self.throttle().admit_deletion().await {
-                add(&self.counters().deletes_put_off, 1);
-                return Err(Failure::Transient("garbage collection deferred: the store is failing".into()));
-            }
-            let result = self.send_deletes(paths.clone()).await;
-            let may_retry = backoff.attempts() < DELETE_RETRIES && self.now() < started + request_timeout(0);
-            match result {
-                Err(Failure::Transient(_)) if may_retry => backoff.wait_quietly().await,
-                result => return result,
-            }
         }
     }
 
@@ -164,6 +146,27 @@ impl Store {
     pub(crate) fn backoff(&self) -> JitteredBackoff<'_> {
         let delays = Backoff::new(Duration::from_millis(40), Duration::from_secs(2));
         JitteredBackoff { store: self, delays, attempt: 0 }
+    }
+}
+
+impl Pinned {
+    /// Deletes garbage, in bulk if the store supports it. Missing objects are not an error. Sends nothing while
+    /// all reads and writes are failing.
+    pub(crate) async fn delete_many(&self, paths: Vec<Path>) -> Result<(), Failure> {
+        let mut backoff = self.backoff();
+        let started = self.now();
+        loop {
+            if !self.throttle().admit_deletion().await {
+                add(&self.counters().deletes_put_off, 1);
+                return Err(Failure::Transient("garbage collection deferred: the store is failing".into()));
+            }
+            let result = self.send_deletes(paths.clone()).await;
+            let may_retry = backoff.attempts() < DELETE_RETRIES && self.now() < started + request_timeout(0);
+            match result {
+                Err(Failure::Transient(_)) if may_retry => backoff.wait_quietly().await,
+                result => return result,
+            }
+        }
     }
 }
 

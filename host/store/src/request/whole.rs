@@ -3,7 +3,7 @@
 use crate::error::failure::{Failure, Reason};
 use crate::metrics::stats::Method;
 use crate::request::create::Created;
-use crate::{Store, StoreError};
+use crate::{Pinned, Store, StoreError};
 use bytes::Bytes;
 use headwater_env::add;
 use object_store::path::Path;
@@ -103,7 +103,9 @@ impl Store {
     pub async fn list_objects(&self, prefix: &Path) -> Result<Vec<Path>, StoreError> {
         self.list(prefix.clone()).await
     }
+}
 
+impl Pinned {
     /// Deletes objects. Missing ones are not an error. Fails while all reads and writes do.
     pub async fn delete_objects(&self, paths: &[Path]) -> Result<(), StoreError> {
         for batch in paths.chunks(DELETE_BATCH) {

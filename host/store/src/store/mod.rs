@@ -3,13 +3,14 @@
 pub(crate) mod generation;
 pub(crate) mod id_object;
 pub(crate) mod identity;
+pub(crate) mod pinned;
 pub(crate) mod race;
 pub(crate) mod set;
 pub(crate) mod versioning;
 pub(crate) mod watermark;
 
 use crate::backend::Backend;
-use crate::backend::database::{Database, Server};
+use crate::backend::database::Database;
 use crate::backend::folders::Folders;
 use crate::backend::local::LocalFiles;
 use crate::bucket::{self, Provider, Refresher};
@@ -83,8 +84,6 @@ struct Inner {
     memory: MemoryBudget,
     /// The store is a separate one for WALs.
     is_separate: bool,
-    /// The only database server on which `objects` writes and deletes.
-    pin: Option<Server>,
 }
 
 impl Inner {
@@ -106,7 +105,6 @@ impl Inner {
             scope: Path::default(),
             memory: MemoryBudget::default(),
             is_separate: false,
-            pin: None,
         }
     }
 
@@ -304,13 +302,8 @@ impl Store {
         self.inner.is_separate
     }
 
-    pub(crate) fn with_pin(&self, objects: Arc<dyn ObjectStore>, pin: Option<Server>) -> Store {
-        Inner { objects, pin, ..Inner::clone(&self.inner) }.into_store()
-    }
-
-    /// The database server to which this handle is [pinned](Store::pinned).
-    pub fn pin(&self) -> Option<Server> {
-        self.inner.pin
+    fn with_objects(&self, objects: Arc<dyn ObjectStore>) -> Store {
+        Inner { objects, ..Inner::clone(&self.inner) }.into_store()
     }
 
     pub(crate) fn with_scope(&self, scope: Path) -> Store {
@@ -487,7 +480,7 @@ impl Store {
         let listed = self.try_list(self.scoped(layout::peers())).await;
         let mut paths = listed.map_err(|reason| reason.failed("list the peer addresses"))?;
         paths.retain(|path| self.unscoped(path).as_ref().and_then(layout::parse_peer).is_some_and(&matches));
-        self.delete_objects(&paths).await
+        self.on_any_server().delete_objects(&paths).await
     }
 
     /// Prepares a session's WAL before registration and returns the format that `Register` must carry.

@@ -5,7 +5,7 @@
 
 use crate::error::failure::{FailureKind, Reason};
 use crate::store::parse_cluster;
-use crate::{Store, StoreError, layout};
+use crate::{Pinned, Store, StoreError, layout};
 use headwater_env::BoxFuture;
 use headwater_metadata::WalStore;
 use std::collections::BTreeMap;
@@ -61,9 +61,9 @@ impl Stores {
         Stores { opener: Some(opener), ..self }
     }
 
-    /// These stores with another handle to the main one.
-    pub fn with_main(&self, main: Store) -> Stores {
-        Stores { main, ..self.clone() }
+    /// These stores with a pinned handle to the main one.
+    pub fn with_main(&self, main: &Pinned) -> Stores {
+        Stores { main: Store::clone(main), ..self.clone() }
     }
 
     /// The separate WAL store of this process, and its location.

@@ -5,7 +5,7 @@
 //! (`headwater_raft::Options::reached`). The position is encoded in the key, so no watermark is ever
 //! overwritten.
 
-use crate::layout;
+use crate::{Pinned, layout};
 use crate::{Store, StoreError};
 use bytes::Bytes;
 use headwater_metadata::LogPoint;
@@ -30,7 +30,9 @@ impl Store {
         let listed = self.list(self.scoped(layout::all_reached())).await?;
         Ok(listed.iter().filter_map(|path| layout::parse_reached(&self.unscoped(path)?)).collect())
     }
+}
 
+impl Pinned {
     /// Advances the GC watermark to `point`, unless it is already higher.
     pub async fn note_reached(&self, point: LogPoint) -> Result<(), StoreError> {
         let mut known = self.watermarks().lock().await;

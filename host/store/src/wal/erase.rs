@@ -3,7 +3,7 @@
 //! Trimming alone leaves them in the anchor, in the active segment and in recycled segments.
 
 use super::{Wal, WalError};
-use crate::Store;
+use crate::Pinned;
 use headwater_metadata::WalSeq;
 use std::io;
 
@@ -58,7 +58,7 @@ pub async fn cut_wal(wal: &Wal) -> Result<WalSeq, CutError> {
 
 /// Whether the WAL is deleted below `end`. Also deletes groups that a resent request has stored again, through a
 /// handle to the WAL's store.
-pub async fn is_wal_erased(wal: &Wal, store: &Store, end: WalSeq) -> bool {
+pub async fn is_wal_erased(wal: &Wal, store: &Pinned, end: WalSeq) -> bool {
     let deleted = wal.shared.deleted.lock().await;
     *deleted >= end.0 && wal.shared.log.delete_strays(store, end).await
 }

@@ -280,7 +280,10 @@ impl Flusher {
 
             let seq = upload.seq;
             let expected = self.shared.durable.load(Ordering::Relaxed);
-            crate::invariant!(seq.0 == expected, "WAL group {seq} has become durable in place of {expected}");
+            headwater_env::invariant!(
+                seq.0 == expected,
+                "WAL group {seq} has become durable in place of {expected}"
+            );
             self.shared.sink.durable(seq, &upload.records);
             self.shared.ledger.lock().push_back(Durable { seq, bytes, extents: upload.extents.clone() });
             self.shared.durable.store(seq.0 + 1, Ordering::Release);

@@ -1,7 +1,7 @@
 //! The interface between the flusher and the two WAL backends, `objects` and `folder`.
 
 use super::WalError;
-use crate::Store;
+use crate::Pinned;
 use bytes::Bytes;
 use headwater_env::BoxFuture;
 use headwater_env::serial::WaitMode;
@@ -18,7 +18,7 @@ pub(super) trait Log: Send + Sync + 'static {
     fn check(&self) -> Option<BoxFuture<'_, Result<(), WalError>>>;
 
     /// Deletes committed groups before `below`, through a handle to the WAL's store. Returns false if some remain.
-    fn delete<'a>(&'a self, store: &'a Store, from: WalSeq, below: WalSeq) -> BoxFuture<'a, bool>;
+    fn delete<'a>(&'a self, store: &'a Pinned, from: WalSeq, below: WalSeq) -> BoxFuture<'a, bool>;
 
     /// Makes later groups share no file with earlier ones. Must not run concurrently with [`Log::delete`].
     fn cut(&self) -> BoxFuture<'_, io::Result<()>> {
@@ -26,7 +26,7 @@ pub(super) trait Log: Send + Sync + 'static {
     }
 
     /// Deletes what has reappeared below a deleted trim point. Returns false if some may remain.
-    fn delete_strays<'a>(&'a self, _store: &'a Store, _below: WalSeq) -> BoxFuture<'a, bool> {
+    fn delete_strays<'a>(&'a self, _store: &'a Pinned, _below: WalSeq) -> BoxFuture<'a, bool> {
         Box::pin(async { true })
     }
 

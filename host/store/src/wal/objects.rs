@@ -4,10 +4,10 @@ use super::WalError;
 use super::format::{self, Damage, Decoded};
 use super::log::Log;
 use super::seal::LOOKAHEAD;
-use crate::layout;
 use crate::metrics::stats::Method;
 use crate::request::create::Created;
 use crate::{Kind, Store};
+use crate::{Pinned, layout};
 use bytes::Bytes;
 use headwater_env::BoxFuture;
 use headwater_env::serial::WaitMode;
@@ -54,14 +54,14 @@ impl ObjectLog {
         }
     }
 
-    async fn delete_range(&self, store: &Store, from: WalSeq, below: WalSeq) -> bool {
+    async fn delete_range(&self, store: &Pinned, from: WalSeq, below: WalSeq) -> bool {
         // The anchor is deleted with the next trim.
         let kept = u64::from(store.keeps_anchors());
         let numbers: Vec<u64> = (from.0.saturating_sub(kept)..below.0.saturating_sub(kept)).collect();
         self.delete_groups(store, &numbers).await
     }
 
-    async fn delete_listed(&self, store: &Store, below: WalSeq) -> bool {
+    async fn delete_listed(&self, store: &Pinned, below: WalSeq) -> bool {
         store.wait_for_copies().await;
         let Ok(listed) = store.list(layout::wal_of(self.session)).await else { return false };
         let below = below.0.saturating_sub(store.keeps_anchors().into());
@@ -69,7 +69,7 @@ impl ObjectLog {
         self.delete_groups(store, &Vec::from_iter(numbers.filter(|seq| *seq < below))).await
     }
 
-    async fn delete_groups(&self, store: &Store, numbers: &[u64]) -> bool {
+    async fn delete_groups(&self, store: &Pinned, numbers: &[u64]) -> bool {
         for chunk in numbers.chunks(500) {
             let paths = chunk.iter().map(|seq| layout::wal(self.session, WalSeq(*seq))).collect();
             if let Err(failure) = store.delete_many(paths).await {
@@ -91,11 +91,11 @@ impl Log for ObjectLog {
         None
     }
 
-    fn delete<'a>(&'a self, store: &'a Store, from: WalSeq, below: WalSeq) -> BoxFuture<'a, bool> {
+    fn delete<'a>(&'a self, store: &'a Pinned, from: WalSeq, below: WalSeq) -> BoxFuture<'a, bool> {
         Box::pin(self.delete_range(store, from, below))
     }
 
-    fn delete_strays<'a>(&'a self, store: &'a Store, below: WalSeq) -> BoxFuture<'a, bool> {
+    fn delete_strays<'a>(&'a self, store: &'a Pinned, below: WalSeq) -> BoxFuture<'a, bool> {
         Box::pin(self.delete_listed(store, below))
     }
 

@@ -55,7 +55,7 @@ async fn objects_are_read_once_and_trimmed_ones_never() {
     let (sealer, ids) = read_groups(&store, 100).await;
     assert_eq!((ids, sealer.position()), ((100..400).collect(), WalSeq(400)));
     let log = sealer.seal(SUCCESSOR).await.unwrap();
-    assert!(delete_log(&store, &log).await);
+    assert!(delete_log(&store.on_any_server(), &log).await);
     assert_eq!(store.list(layout::wal_of(OWNER)).await.unwrap(), [layout::wal(OWNER, WalSeq(400))]);
     // Deletion reads the seal.
     assert!(faults.asked(Op::Get) <= 300 + MAX_WINDOW + 1, "{}", faults.asked(Op::Get));

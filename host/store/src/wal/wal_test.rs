@@ -62,7 +62,7 @@ async fn settle() {
 
 async fn read_back(store: &Store, log: &SealedLog) -> Vec<Record> {
     let mut all = Vec::new();
-    let mut replayed = replay(store, log);
+    let mut replayed = replay(store, log).map(Result::unwrap);
     while let Some(object) = replayed.next().await {
         match object {
             Replayed::Records { records, .. } => all.extend(records),
@@ -362,7 +362,11 @@ async fn proof_after_a_seal_fails() {
     assert_eq!(slow.await, Err(WalError::Fenced { at: WalSeq(8) }));
     assert_eq!(read_back(&sound, &log).await.len(), 8, "objects after the seal are never read");
     let beyond = SealedLog { end: WalSeq(10), ..log };
-    assert_eq!(replay(&sound, &beyond).count().await, 8, "regardless of the end that a sealer assumed");
+    assert_eq!(
+        replay(&sound, &beyond).map(Result::unwrap).count().await,
+        8,
+        "regardless of the end that a sealer assumed"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -481,8 +485,8 @@ async fn trim_deletes_below_the_point_where_sealing_starts() {
     assert_eq!(wal.backlog(), (10, 10));
 
     faults.add(Op::Delete, "wal/", Fault::Unavailable, 3);
-    wal.delete_below(trim).await;
-    wal.delete_below(trim).await;
+    wal.forget_below(trim).delete(&store.on_any_server()).await;
+    wal.forget_below(trim).delete(&store.on_any_server()).await;
     assert_eq!(wal.backlog(), (4, 4));
     for seq in 0..10 {
         let exists = sound.objects().head(&layout::wal(N1, WalSeq(seq))).await.is_ok();
@@ -496,7 +500,7 @@ async fn trim_deletes_below_the_point_where_sealing_starts() {
     // After recovery, everything but the seal is deleted. Node 10 is unaffected.
     let ten = start(&sound, Session { node: NodeId(10), epoch: Epoch(100) });
     submit(&ten, record(1, 0, "x")).await.await.expect("durable");
-    assert!(delete_log(&store, &log).await);
+    assert!(delete_log(&store.on_any_server(), &log).await);
     let left = sound.list(layout::wal_of(N1)).await.expect("listed");
     assert_eq!(left, [layout::wal(N1, log.end)]);
     assert_eq!(sound.list(layout::wal_of(ten.session())).await.expect("listed").len(), 1);
@@ -520,7 +524,7 @@ async fn zeroed_object_is_reported_with_its_streams() {
     let log = seal(&store, N1, NONCE, WalFormat::Objects, WalSeq(0), N2).await.expect("sealed");
     assert_eq!(log.end, WalSeq(6), "a damaged object still occupies its number");
 
-    let replayed: Vec<_> = replay(&store, &log).collect().await;
+    let replayed: Vec<_> = replay(&store, &log).map(Result::unwrap).collect().await;
     assert_eq!(replayed.len(), 6);
     for (n, object) in replayed.into_iter().enumerate() {
         match object {
@@ -564,8 +568,13 @@ async fn missing_object_does_not_end_the_wal() {
             Replayed::Damaged { seq, .. } => Some(seq.0),
             Replayed::Records { .. } => None,
         };
-        let damaged: Vec<u64> =
-            replay(&store, &log).collect::<Vec<_>>().await.into_iter().filter_map(is_damaged).collect();
+        let damaged: Vec<u64> = replay(&store, &log)
+            .map(Result::unwrap)
+            .collect::<Vec<_>>()
+            .await
+            .into_iter()
+            .filter_map(is_damaged)
+            .collect();
         assert_eq!(damaged, lost);
 
         // The last object is lost too, but the seal proves that it existed.
@@ -759,9 +768,9 @@ async fn unsupported_version_fails_the_replay_and_is_not_deleted() {
     let form = WalFormat::Objects;
     let path = layout::wal(N1, WalSeq(0));
     let log = SealedLog { session: N1, nonce: NONCE, form, from: WalSeq(0), end: WalSeq(1) };
-    let first = crate::recover::try_replay(&store, &log).next().await.expect("one object");
+    let first = replay(&store, &log).next().await.expect("one object");
     let error = first.expect_err("unsupported version").to_string();
     assert!(error.contains(&format!("{path}: unsupported format version 3,")), "{error}");
-    crate::recover::delete_rest(&store, N1, form).await;
+    crate::recover::delete_rest(&store.on_any_server(), N1, form).await;
     assert_eq!(store.list(layout::wal_of(N1)).await.expect("listed"), [path]);
 }

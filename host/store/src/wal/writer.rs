@@ -8,10 +8,10 @@ use super::log::Log;
 use super::objects::ObjectLog;
 use super::queue::{Lanes, QueuedRecord};
 use super::{Extent, METADATA_STREAM, Record, Sink, WalError, WalSettings};
-use crate::Store;
 use crate::format::header::Version;
 use crate::layout;
 use crate::memory::budget::Budget;
+use crate::{Pinned, Store};
 use bytes::Bytes;
 use headwater_env::task::spawn_critical;
 use headwater_env::{Clock, add};
@@ -50,7 +50,6 @@ pub(super) type Responder = oneshot::Sender<Result<WalSeq, WalError>>;
 /// State shared by the handle and the flusher.
 pub(super) struct Shared {
     pub log: Box<dyn Log>,
-    pub store: Store,
     pub clock: Arc<dyn Clock>,
     /// The format of later groups.
     pub version: Mutex<Version>,
@@ -108,8 +107,8 @@ pub struct TrimmedGroups {
 }
 
 impl TrimmedGroups {
-    /// Deletes them through a handle to the WAL's store, which may be [pinned](Store::pinned).
-    pub async fn delete(self, store: &Store) {
+    /// Deletes them from the WAL's store. If that fails or another deletion is running, the next call catches up.
+    pub async fn delete(self, store: &Pinned) {
         let TrimmedGroups { shared, trim } = self;
         let Ok(mut deleted) = shared.deleted.try_lock() else { return };
         if *deleted < trim.0 && shared.log.delete(store, WalSeq(*deleted), trim).await {
@@ -169,7 +168,6 @@ impl Wal {
 
         let shared = Arc::new(Shared {
             log,
-            store: store.clone(),
             clock: store.env().clock.clone(),
             version: Mutex::new(Version::V1),
             session,
@@ -287,15 +285,7 @@ impl Wal {
         (self.shared.log.pieces(ledger.len() as u64), bytes)
     }
 
-    /// Forgets the objects below an *applied* trim point and returns a future that deletes them, to be run in
-    /// the background. If it fails or another deletion is running, the next call catches up.
-    pub fn delete_below(&self, trim: WalSeq) -> impl Future<Output = ()> + Send + use<> {
-        let trimmed = self.forget_below(trim);
-        let store = self.shared.store.clone();
-        async move { trimmed.delete(&store).await }
-    }
-
-    /// The first half of [`Wal::delete_below`], for callers that must prepare the deletion.
+    /// Forgets the objects below an *applied* trim point, and returns them for deletion.
     pub fn forget_below(&self, trim: WalSeq) -> TrimmedGroups {
         let mut ledger = self.shared.ledger.lock();
         while ledger.front().is_some_and(|object| object.seq < trim) {

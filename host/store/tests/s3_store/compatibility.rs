@@ -19,7 +19,7 @@ async fn a_store_without_bulk_delete_gets_single_deletes() {
         for path in &paths {
             store.create_object(path, "x".into()).await.unwrap();
         }
-        store.delete_objects(&paths).await.expect(status);
+        store.on_any_server().delete_objects(&paths).await.expect(status);
         let server = server.lock().unwrap();
         assert!(server.objects.is_empty(), "{status}: {:?}", server.objects.keys());
         assert_eq!(server.seen.iter().filter(|it| it.contains("?delete")).count(), 1, "{status}");
@@ -32,7 +32,7 @@ async fn a_transient_error_does_not_disable_bulk_delete() {
         let (store, server) = setup().await;
         let paths = [Path::from("a")];
         script(&server, (0..times).map(|_| Scripted::Refuse("DELETE", status, "")));
-        store.delete_objects(&paths).await.expect(status);
+        store.on_any_server().delete_objects(&paths).await.expect(status);
         assert!(server.lock().unwrap().seen.last().unwrap().contains("?delete"), "{status}");
     }
 }
@@ -84,7 +84,7 @@ async fn every_operation_reports_the_root_cause_and_the_setting() {
     let store = server::open(format!("http://{}", socket.local_addr().unwrap()), keys(), Env::real());
     let path = Path::from("a");
     for error in [
-        store.delete_objects(std::slice::from_ref(&path)).await.unwrap_err(),
+        store.on_any_server().delete_objects(std::slice::from_ref(&path)).await.unwrap_err(),
         store.probe().await.unwrap_err(),
         store.read_object(&path).await.unwrap_err(),
         store.list_objects(&path).await.unwrap_err(),

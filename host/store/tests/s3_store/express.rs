@@ -34,7 +34,7 @@ async fn a_wal_is_written_listed_and_sealed_within_one_session() {
     let by = Session { node: NodeId(2), epoch: Epoch(9) };
     assert_eq!(seal(&store, N1, 7, WalFormat::Objects, WalSeq(0), by).await.unwrap().end, WalSeq(5));
     assert_eq!(submit(&wal, 5).await.await, Err(WalError::Fenced { at: WalSeq(5) }));
-    store.delete_objects(&listed).await.unwrap();
+    store.on_any_server().delete_objects(&listed).await.unwrap();
     let server = server.lock().unwrap();
     assert_eq!(server.objects.len(), 1);
     assert_eq!(server.seen.iter().filter(|request| request.ends_with("?session")).count(), 1);
@@ -91,6 +91,9 @@ async fn a_spare_session_bridges_a_short_outage_but_is_never_stale() {
         }
         // Single deletes have their own client, which needs a session now.
         server.lock().unwrap().bulk_status = Some("501 Not Implemented");
-        assert_eq!(store.delete_objects(&[layout::wal(N1, WalSeq(0))]).await.is_ok(), is_bridged);
+        assert_eq!(
+            store.on_any_server().delete_objects(&[layout::wal(N1, WalSeq(0))]).await.is_ok(),
+            is_bridged
+        );
     }
 }

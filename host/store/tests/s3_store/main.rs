@@ -176,17 +176,17 @@ async fn misleading_listing_hides_and_deletes_no_record() {
         let process = || server::open(endpoint.clone(), keys(), store.env().clone());
         let store = process();
         let log = seal(&store, N1, 7, WalFormat::Objects, WalSeq(0), others[0]).await.expect("sealed");
-        let replayed: Vec<_> = replay(&store, &log).collect().await;
+        let replayed: Vec<_> = replay(&store, &log).map(Result::unwrap).collect().await;
         let whole = replayed.iter().filter(|it| matches!(it, Replayed::Records { .. })).count();
         assert_eq!((log.end, replayed.len(), whole), (WalSeq(5), 5, 5), "{quirk:?}");
         let listings =
             server.lock().expect("not poisoned").seen.iter().filter(|it| it.starts_with("LIST")).count();
         assert_eq!(listings, 0, "recovery does not trust listings");
 
-        let clean = delete_log(&store, &log).await;
+        let clean = delete_log(&store.on_any_server(), &log).await;
         assert_eq!(clean, quirk != Quirk::Breaks, "{quirk:?}");
         server.lock().expect("not poisoned").quirk = Quirk::None;
-        assert!(delete_rest(&process(), N1, WalFormat::Objects).await);
+        assert!(delete_rest(&process().on_any_server(), N1, WalFormat::Objects).await);
         let left: Vec<String> = server.lock().expect("not poisoned").objects.keys().cloned().collect();
         let mut kept = [path(N1, 5), path(others[0], 0), path(others[1], 0)];
         kept.sort();
@@ -216,7 +216,7 @@ async fn seal_and_replay_survive_transient_gateway_responses() {
         let log = seal(&store, N1, 7, WalFormat::Objects, WalSeq(0), by).await.expect("sealed");
         assert_eq!(log.end, WalSeq(3), "{status}");
         hide(20);
-        let replayed: Vec<_> = replay(&store, &log).collect().await;
+        let replayed: Vec<_> = replay(&store, &log).map(Result::unwrap).collect().await;
         assert_eq!(replayed.len(), 3);
         assert!(replayed.iter().all(|it| matches!(it, Replayed::Records { .. })), "{status}: {replayed:?}");
     }
@@ -235,9 +235,9 @@ async fn store_over_quota_can_be_emptied() {
     while store.counters().snapshot().retries < 3 {
         tokio::task::yield_now().await;
     }
-    store.note_reached(LogPoint { term: 1, index: 1 }).await.expect("a few bytes");
+    store.on_any_server().note_reached(LogPoint { term: 1, index: 1 }).await.expect("a few bytes");
     let garbage = [ObjectKey { session: N1, number: 0 }];
-    assert_eq!(collect::delete(&store, &garbage).await, garbage);
+    assert_eq!(collect::delete(&store.on_any_server(), &garbage).await, garbage);
     server.lock().expect("not poisoned").quota = None;
     assert_eq!(waiting.await, Ok(WalSeq(1)));
 }

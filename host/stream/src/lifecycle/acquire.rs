@@ -6,7 +6,6 @@
 use crate::api::StreamError;
 use crate::lifecycle::expiry::recorded_touch;
 use crate::lifecycle::place::should_reopen_here;
-use crate::lifecycle::release::release_command;
 use crate::lifecycle::step::{Step, may_revive, next};
 use crate::open::{Ended, OpenStream, Phase};
 use crate::registry::OpenSlot;
@@ -418,12 +417,12 @@ impl Inner {
     }
 
     /// Releases a stream that temporarily cannot be loaded, so that it can still be read, transferred and
-    /// deleted. Waits for the outcome, because a delayed `Close` could hit the stream after a successful
+    /// deleted. Waits for the outcome, because a delayed `Release` could hit the stream after a successful
     /// load.
     async fn release_unloadable(&self, stream: &Stream) -> Result<(), StreamError> {
         // It has just failed to accept an append, so its close timer starts again.
         let renewal = self.log.view().close_after(stream.id).map(|_| Renewal::at(self.wall_ms()));
-        let command = release_command(stream.id, stream.epoch, stream.end, recorded_touch(stream), renewal);
+        let command = Command::release(stream.id, stream.epoch, stream.end, recorded_touch(stream), renewal);
         self.settle(command).await.map(drop)
     }
 

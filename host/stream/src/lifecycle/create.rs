@@ -10,10 +10,9 @@ use crate::quota::QuotaExceeded;
 use crate::write::append::APPEND_LIMIT;
 use crate::{Inner, seconds};
 use headwater_env::{count, fail_point};
-use headwater_metadata::version::V20;
 use headwater_metadata::{
-    Answer, CloseAfter, CloseOptions, Command, CreateStream, ForkOf, Outcome, Position, Rejection, Retention,
-    Run, StreamEpoch, StreamId,
+    Answer, CloseAfter, CreateStream, ForkOf, InitialOwnership, Outcome, Position, Rejection, Retention, Run,
+    StreamEpoch, StreamId,
 };
 use headwater_node_protocol::media::same_type;
 use headwater_store::object::{self, Object, Writer};
@@ -85,7 +84,7 @@ impl Inner {
         fork: Option<ForkOf>,
         deadline: Duration,
     ) -> Result<Registered, StreamError> {
-        let mut closing = create.closing;
+        let closing = create.closing;
         let begin = fork.map_or(Position(0), |fork| fork.at);
         // The state machine applies the defaults, because this view may be behind.
         let defaults = self.log.view().defaults_for_create(&create.name, closing);
@@ -114,20 +113,13 @@ impl Inner {
         };
 
         let is_placed = defaults.added.open_on_create && fork.is_none() && !create.eof;
-        // Before cluster version 20 there is no default close timer, so `Never` means the same as `Default`.
-        if closing.after == CloseAfter::Never && self.log.view().version() < V20 {
-            closing.after = CloseAfter::Default;
-        }
         let slot = if is_placed { self.slot_for_create() } else { None };
-        let command = if slot.is_some() {
-            Command::CreateOpened { create: new, closing }
-        } else if closing != CloseOptions::default() {
-            Command::CreateWithClosing { create: new, is_placed, closing }
-        } else if is_placed {
-            Command::CreatePlaced(new)
-        } else {
-            Command::CreateStream(new)
+        let ownership = match slot {
+            Some(_) => InitialOwnership::Opened,
+            None if is_placed => InitialOwnership::Placed,
+            None => InitialOwnership::Unplaced,
         };
+        let command = self.log.view().create_command(new, closing, ownership);
 
         match self.propose(command).await? {
             Outcome::Applied(Answer::Stream(id)) => {

@@ -17,16 +17,15 @@ mod replay;
 
 use crate::Inner;
 use crate::api::StreamError;
-use crate::log::prepare_deletion;
 use crate::write::checkpoint::DecodeError;
 use batch::{Batch, CONCURRENT_BATCHES, PreparedBatch};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use headwater_env::{add, count, fail_point};
-use headwater_metadata::version::{V17, V20};
+use headwater_metadata::version::V17;
 use headwater_metadata::{
     CloseReasons, Command, Outcome, Recovered, Rejection, Retired, Session, StreamId, View, WalFormat,
 };
-use headwater_store::recover::{Replayed, delete_log, try_replay};
+use headwater_store::recover::{Replayed, delete_log};
 use headwater_store::wal::reaches;
 use headwater_store::wal::seal::{SealedLog, Sealer, is_lost};
 use headwater_store::{Kind, Store, StoreError};
@@ -145,9 +144,10 @@ impl Inner {
         if let Some(ended) = view.retired(retired).filter(|ended| view.keeps_log(ended)) {
             tracing::error!(session = %retired, streams = ended.lost.len(), "retaining the WAL until an operator accepts the data loss or deletes the damaged streams");
         } else if let FencedWal::Sealed(store, log) = fenced
-            && let Some(stores) = prepare_deletion(&*self.log, &self.stores).await
+            && let Some(main) = self.deleter.prepare().await
         {
-            delete_log(if is_in_main_store { &stores.main } else { &store }, &log).await;
+            let store = if is_in_main_store { main } else { store.on_any_server() };
+            delete_log(&store, &log).await;
         }
 
         count(&self.counters.recoveries);
@@ -250,7 +250,7 @@ impl Inner {
         fail_point!("recover.sealed");
         tracing::info!(%session, from = %log.from, end = %log.end, "sealed the WAL of a retired session");
 
-        let mut groups = try_replay(store, &SealedLog { from, ..log });
+        let mut groups = headwater_store::recover::replay(store, &SealedLog { from, ..log });
         while let Some(group) = groups.try_next().await? {
             if let Replayed::Damaged { object, reason, .. } = &group {
                 if self.barrier().await.is_ok() && self.is_recovered(session) {
@@ -350,12 +350,7 @@ impl Inner {
             }
         }
 
-        // A restored archive can lack the upgrade that its WALs followed. The data must be recovered anyway.
-        let command = if reasons.is_empty() || self.log.view().version() < V20 {
-            Command::RecoverSession { session: retired, streams, last }
-        } else {
-            Command::RecoverWithReasons { session: retired, streams, last, reasons }
-        };
+        let command = self.log.view().recover_command(retired, streams, last, reasons);
         let outcome = self.settle(command).await?;
         if let Outcome::Rejected(Rejection::NotRegistered { .. }) = outcome {
             return Err(StreamError::Fenced.into());

@@ -1,6 +1,6 @@
 //! Releases stream ownership: on idleness, eviction, transfer and shutdown.
 //!
-//! The stream stops accepting appends, waits until every assigned position is committed, and proposes `Close`
+//! The stream stops accepting appends, waits until every assigned position is committed, and proposes `Release`
 //! with its tail. It accepts nothing until the outcome is in the local view, and resumes if the command was
 //! rejected. Each release runs in its own task, so it cannot be cancelled halfway.
 //!
@@ -12,7 +12,7 @@ use crate::api::StreamError;
 use crate::lifecycle::expiry;
 use crate::open::{Ended, OpenStream, Phase};
 use headwater_env::{count, fail_point};
-use headwater_metadata::{Command, Ownership, Position, Renewal, Stream, StreamEpoch, StreamId};
+use headwater_metadata::{Command, Ownership, Renewal, Stream, StreamId};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -36,20 +36,6 @@ pub enum TransferOutcome {
     Moved,
     /// The transfer is no longer pending, or this session does not own the stream.
     NotMoving,
-}
-
-/// The command that releases a stream. `renewal` is the state of its close timer, if that is running.
-pub(super) fn release_command(
-    stream: StreamId,
-    epoch: StreamEpoch,
-    end: Position,
-    touched_ms: u64,
-    renewal: Option<Renewal>,
-) -> Command {
-    match renewal {
-        Some(renewal) => Command::CloseWithRenewal { stream, epoch, end, touched_ms, renewal },
-        None => Command::Close { stream, epoch, end, touched_ms },
-    }
 }
 
 impl Inner {
@@ -111,7 +97,7 @@ impl Inner {
         stream: &Arc<OpenStream>,
         reason: ReleaseReason,
     ) -> Result<(), StreamError> {
-        fail_point!("close.stopped");
+        fail_point!("release.stopped");
         if reason == ReleaseReason::Unload {
             self.flush(stream).await?;
         } else {
@@ -121,7 +107,7 @@ impl Inner {
                 () = self.transfer_ended(stream) => {}
             }
         }
-        fail_point!("close.flushed");
+        fail_point!("release.flushed");
 
         // A transfer that was cancelled and immediately restarted may find the stream unflushed.
         if reason == ReleaseReason::Transfer && !(self.is_transferring(stream) && stream.is_flushed()) {
@@ -141,9 +127,9 @@ impl Inner {
         }
 
         let command =
-            release_command(stream.id, stream.epoch, stream.assigned(), stream.usage.touched_ms(), renewal);
+            Command::release(stream.id, stream.epoch, stream.assigned(), stream.usage.touched_ms(), renewal);
         let outcome = self.settle(command).await?;
-        fail_point!("close.proposed");
+        fail_point!("release.proposed");
         if self.unload_if_released(stream) {
             count(&self.counters.closes);
             return Ok(());

@@ -59,7 +59,7 @@ pub fn next(view: &View, id: StreamId, session: Session) -> Step {
             Ownership::Opened(_) if unrecovered.is_none() => Step::WaitForTransfer,
             _ => open,
         },
-        Effective::Unplaced | Effective::Closed(_) => open,
+        Effective::Unplaced | Effective::Released(_) => open,
     }
 }
 
@@ -70,14 +70,14 @@ pub fn next(view: &View, id: StreamId, session: Session) -> Step {
 pub fn has_to_be_placed(view: &View, effective: Effective, here: NodeId) -> bool {
     match effective {
         Effective::Unplaced => true,
-        Effective::Closed(_) if view.is_enforced() => {
+        Effective::Released(_) if view.is_enforced() => {
             // Planted bug: see tests/simulation/workloads/planted.rs.
             headwater_env::fail_point_blocking!("bug.revive_unchecked", {
                 return false;
             });
             true
         }
-        Effective::Closed(_) => {
+        Effective::Released(_) => {
             view.has_candidate() && !(has_default_policy(view) && is_only_candidate(view, here))
         }
         _ => false,
@@ -97,7 +97,7 @@ pub fn may_revive(view: &View, stream: &Stream, here: NodeId) -> bool {
             let trigger = view.history(stream.id).last().map(|event| event.trigger);
             matches!(trigger, Some(Trigger::Revival | Trigger::Failover))
         }
-        _ => matches!(view.effective(stream), Effective::Closed(_)),
+        _ => matches!(view.effective(stream), Effective::Released(_)),
     };
     is_released && has_default_policy(view) && view.node(here).is_some_and(Node::takes_streams)
 }

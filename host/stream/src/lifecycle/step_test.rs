@@ -1,21 +1,8 @@
 //! Tests of the next step for each ownership state.
 
 use super::*;
-use headwater_metadata::decision::{PlaceRequest, Verdict};
 use headwater_metadata::*;
 use std::collections::BTreeMap;
-
-struct Rule;
-
-impl Placement for Rule {
-    fn decide(&self, _: &PlaceRequest<'_>) -> Verdict {
-        Verdict::NoPreference("".into())
-    }
-    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
-    fn engine(&self) -> Digest {
-        Digest([0; 32])
-    }
-}
 
 /// A state with nodes 1, 2 and 3 at epoch 100, and one stream.
 struct Fixture {
@@ -62,7 +49,7 @@ impl Fixture {
         };
         let register = Register { session, nonce: 1, continues: None, info };
         let index = self.state.index() + 1;
-        let outcomes = self.state.apply(index, &Entry::Register(register), &Rule);
+        let outcomes = self.state.apply(index, &Entry::Register(register), &NativePlacement);
         assert!(matches!(outcomes[..], [Outcome::Applied(_)]), "{outcomes:?}");
     }
 
@@ -72,7 +59,7 @@ impl Fixture {
         *number += 1;
         let batch = Batch { session, number: *number, at_ms: 0, commands: vec![command] };
         let index = self.state.index() + 1;
-        let outcomes = self.state.apply(index, &Entry::Batch(batch), &Rule);
+        let outcomes = self.state.apply(index, &Entry::Batch(batch), &NativePlacement);
         assert!(matches!(outcomes[..], [Outcome::Applied(_)]), "{outcomes:?}");
     }
 
@@ -80,10 +67,10 @@ impl Fixture {
         self.apply(node, 100, Command::Open { stream: self.id, epoch: StreamEpoch(0) });
     }
 
-    fn close(&mut self, node: u64) {
+    fn release(&mut self, node: u64) {
         let stream = self.id;
         let epoch = StreamEpoch(1);
-        self.apply(node, 100, Command::Close { stream, epoch, end: Position(0), touched_ms: 1 });
+        self.apply(node, 100, Command::Release { stream, epoch, end: Position(0), touched_ms: 1 });
     }
 
     fn transfer(&mut self, epoch: u64, target: u64) {
@@ -131,7 +118,7 @@ fn next_step_for_each_ownership_state() {
             "closed",
             |f| {
                 f.open(1);
-                f.close(1);
+                f.release(1);
             },
             [Step::Place, Step::Place],
         ),
@@ -148,7 +135,7 @@ fn next_step_for_each_ownership_state() {
             |f| {
                 f.open(1);
                 f.transfer(1, 2);
-                f.close(1);
+                f.release(1);
             },
             [moved(2), Step::Open(epoch(1))],
         ),
@@ -173,7 +160,7 @@ fn next_step_for_each_ownership_state() {
             "closed, and node 2 drains",
             |f| {
                 f.open(1);
-                f.close(1);
+                f.release(1);
                 let node = NodeId(2);
                 f.apply(3, 100, Command::SetNode { node, slots: None, labels: None, draining: Some(true) });
             },
@@ -183,7 +170,7 @@ fn next_step_for_each_ownership_state() {
             "closed, and node 2 has no slots",
             |f| {
                 f.open(2);
-                f.close(2);
+                f.release(2);
                 f.without_slots([2]);
             },
             [Step::Place, Step::Place],
@@ -192,7 +179,7 @@ fn next_step_for_each_ownership_state() {
             "closed, and only node 1 has slots",
             |f| {
                 f.open(2);
-                f.close(2);
+                f.release(2);
                 f.without_slots(2..=3);
             },
             [Step::Open(epoch(1)), Step::Place],
@@ -201,7 +188,7 @@ fn next_step_for_each_ownership_state() {
             "closed, and no node has slots",
             |f| {
                 f.open(2);
-                f.close(2);
+                f.release(2);
                 f.without_slots(1..=3);
             },
             [Step::Open(epoch(1)), Step::Open(epoch(1))],
@@ -210,7 +197,7 @@ fn next_step_for_each_ownership_state() {
             "closed, and a policy decides",
             |f| {
                 f.open(1);
-                f.close(1);
+                f.release(1);
                 f.activate(b"another");
             },
             [Step::Place, Step::Place],
@@ -219,7 +206,7 @@ fn next_step_for_each_ownership_state() {
             "closed, and the built-in policy decides",
             |f| {
                 f.open(1);
-                f.close(1);
+                f.release(1);
                 f.activate(headwater_policy::builtin().1);
             },
             [Step::Place, Step::Place],
@@ -251,7 +238,7 @@ fn requests_go_to_a_restarted_owner_during_recovery() {
 #[test]
 fn an_enforced_policy_prevents_revival_without_candidates() {
     let mut fixture = Fixture::new();
-    fixture.state.apply(fixture.state.index() + 1, &Entry::Upgrade(version::V15), &Rule);
+    fixture.state.apply(fixture.state.index() + 1, &Entry::Upgrade(version::V15), &NativePlacement);
     for node in (1..=3).map(NodeId) {
         fixture.apply(1, 100, Command::SetNode { node, slots: Some(0), labels: None, draining: None });
     }
@@ -263,7 +250,7 @@ fn an_enforced_policy_prevents_revival_without_candidates() {
         let settings = decision::Settings { can_refuse, ..Default::default() };
         fixture.apply(1, 100, Command::ActivateConfigured { policy: sha256(b"p"), settings, after: None });
         assert_eq!(
-            has_to_be_placed(&fixture.state.view(), Effective::Closed(NodeId(1)), NodeId(1)),
+            has_to_be_placed(&fixture.state.view(), Effective::Released(NodeId(1)), NodeId(1)),
             can_refuse
         );
     }

@@ -7,7 +7,6 @@ use super::live::Source;
 use super::relocate::{PAGE_SIZE, Packing, Unread};
 use crate::Streams;
 use crate::api::StreamError;
-use crate::log::prepare_deletion;
 use futures_util::future::{join, join_all};
 use headwater_env::BoxFuture;
 use headwater_metadata::erasure::{Checked, ErasureCommand, MAX_REMNANTS};
@@ -352,8 +351,8 @@ impl Maintenance {
         arrived.ok_or(EraseError::Timeout("waiting for uploads in flight"))?;
         loop {
             self.inner.trim_wal().await;
-            if let Some(stores) = prepare_deletion(&*self.inner.log, &self.inner.stores).await
-                && is_wal_erased(&self.inner.wal, stores.wal(), end).await
+            if let Some(main) = self.inner.deleter.prepare().await
+                && is_wal_erased(&self.inner.wal, &self.inner.stores.pinned_wal(main), end).await
                 && self.delete_orphans().await
             {
                 return Ok(());

@@ -6,7 +6,6 @@
 //! session has ended.
 
 use super::Maintenance;
-use crate::log::prepare_deletion;
 use headwater_env::add;
 use headwater_metadata::{Command, ObjectKey};
 use headwater_store::collect;
@@ -49,7 +48,7 @@ impl Maintenance {
     pub(crate) async fn orphan_loop(self: Arc<Self>) {
         let mut ended = self.inner.ended.subscribe();
         // Advance the GC watermark now: older metadata does not know this session or its WAL.
-        prepare_deletion(&*self.inner.log, &self.inner.stores).await;
+        self.inner.deleter.prepare().await;
         loop {
             tokio::select! {
                 biased;
@@ -89,8 +88,8 @@ impl Maintenance {
         }
 
         self.inner.env.blocking(move || view.verify_references()).await;
-        if let Some(stores) = prepare_deletion(&*self.inner.log, &self.inner.stores).await {
-            let gone = collect::delete(&stores.main, &Vec::from_iter(candidates.iter().copied())).await;
+        if let Some(main) = self.inner.deleter.prepare().await {
+            let gone = collect::delete(&main, &Vec::from_iter(candidates.iter().copied())).await;
             add(&self.inner.counters.leftovers_deleted, gone.len() as u64);
             candidates.retain(|object| !gone.contains(object));
         }

@@ -34,7 +34,7 @@ pub struct NextBarrier(AtomicU64);
 
 impl Inner {
     /// Confirms that this session owned the stream at some point after the call began. Always fails while a
-    /// `Close` or delete is proposed.
+    /// `Release` or delete is proposed.
     pub(crate) async fn confirm_ownership(&self, stream: &OpenStream) -> Result<(), StreamError> {
         self.check_session()?;
         if !self.has_lease() && !self.confirm_by_barrier(stream).await? {

@@ -92,7 +92,7 @@ async fn commit_after_session_end_does_not_trim_the_wal() {
     assert_eq!(two.all(id).await, "ab");
 }
 
-/// `Close` applied, but its proposer has neither the response nor the view. Its session is live and unsealed.
+/// `Release` applied, but its proposer has neither the response nor the view. Its session is live and unsealed.
 ///
 /// Cases: ATT-16.
 #[tokio::test(start_paused = true)]
@@ -110,7 +110,7 @@ async fn uncertain_release_blocks_appends_and_tail_claims() {
         let streams = one.streams.clone();
         async move { streams.release(id).await }
     });
-    while cluster.view().stream(id).expect("it").ownership != Ownership::Closed(NodeId(1)) {
+    while cluster.view().stream(id).expect("it").ownership != Ownership::Released(NodeId(1)) {
         super::pause(Duration::from_millis(1)).await;
     }
     two.set_slots(1, 0);

@@ -1,15 +1,15 @@
 //! A fake cluster: one synchronous metadata state shared by processes that can crash.
 
 use super::super::*;
+use crate::Deleter;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, StreamExt};
 use headwater_env::BoxFuture;
 use headwater_env::sim::{Offsets, World};
-use headwater_metadata::decision::{PlaceRequest, Verdict};
 use headwater_metadata::*;
 pub use headwater_node_protocol::limits::READ;
-use headwater_raft::{ProposeError, Unavailable};
+use headwater_raft::{NoQuorum, NotArchived, ProposeError, Unavailable};
 use headwater_store::{Kind, Store, layout};
 use object_store::memory::InMemory;
 use object_store::path::Path;
@@ -39,18 +39,6 @@ pub struct Process {
     pub streams: Streams,
     pub log: Arc<FakeLog>,
     pub crash: Arc<Crash>,
-}
-
-struct Builtin;
-
-impl Placement for Builtin {
-    fn decide(&self, _: &PlaceRequest<'_>) -> Verdict {
-        Verdict::NoPreference("".into())
-    }
-    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
-    fn engine(&self) -> Digest {
-        Digest([0; 32])
-    }
 }
 
 pub fn settings() -> Settings {
@@ -87,7 +75,7 @@ impl Cluster {
     fn apply(&self, entry: &Entry) -> Vec<Outcome> {
         let mut state = self.state.lock();
         let index = state.index() + 1;
-        let outcomes = state.apply(index, entry, &Builtin);
+        let outcomes = state.apply(index, entry, &NativePlacement);
         *self.view.lock() = Arc::new(state.view());
         self.views.send_replace(index);
         outcomes
@@ -167,6 +155,7 @@ impl Cluster {
             Parts {
                 log: log.clone(),
                 cache: BlockCache::new(&store, 1 << 20, 1 << 16),
+                deleter: unarchived_deleter(log.clone(), &store),
                 stores: store.into(),
                 session,
                 nonce,
@@ -318,6 +307,49 @@ impl Log for FakeLog {
     fn session_end(&self) -> watch::Receiver<Option<RetiredBy>> {
         self.ended.subscribe()
     }
+
+    fn archive(&self, _: u64) -> BoxFuture<'_, Result<(), NotArchived>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn make_restorable(&self, index: u64) -> BoxFuture<'_, Result<(), NotArchived>> {
+        self.archive(index)
+    }
+
+    fn archive_creation(&self, _: StreamId, _: Session) -> BoxFuture<'_, Result<(), NotArchived>> {
+        self.archive_observable()
+    }
+
+    fn archive_later(&self, _: u64) {}
+
+    fn archive_observable(&self) -> BoxFuture<'_, Result<(), NotArchived>> {
+        self.archive(self.view().index())
+    }
+
+    fn is_archived(&self, _: StreamId) -> bool {
+        false
+    }
+
+    fn no_quorum(&self) -> Option<NoQuorum> {
+        None
+    }
+
+    fn unreachable_for(&self, _: Session) -> Option<Duration> {
+        None
+    }
+
+    fn is_cut_off(&self) -> bool {
+        false
+    }
+
+    fn holds_generation(&self) -> bool {
+        true
+    }
+}
+
+/// A deleter for a store without an archive.
+pub fn unarchived_deleter(log: Arc<dyn Log>, store: &Store) -> Deleter {
+    Deleter::new(log, store.clone(), |_| Box::pin(async { Ok(()) }))
 }
 
 /// Crashes a process at its nth external request, before or after the request takes effect.

@@ -94,7 +94,7 @@ async fn idle_streams_are_released_and_reopened() {
         p.streams.look(id).await.expect("there");
         super::pause(Duration::from_millis(100)).await;
     }
-    assert_eq!(ownership(&cluster, id), Ownership::Closed(NodeId(1)));
+    assert_eq!(ownership(&cluster, id), Ownership::Released(NodeId(1)));
     assert_eq!((p.streams.open_count(), p.streams.counters().idle_closes), (0, 1));
 
     assert_eq!(p.all(id).await, "xy", "read without opening");
@@ -119,7 +119,7 @@ async fn unused_owned_stream_is_released() {
     p.log.now(Command::Open { stream: id, epoch: StreamEpoch(0) });
     assert_eq!(ownership(&cluster, id), Ownership::Opened(p.session));
     super::pause(Duration::from_secs(5)).await;
-    assert_eq!(ownership(&cluster, id), Ownership::Closed(NodeId(1)));
+    assert_eq!(ownership(&cluster, id), Ownership::Released(NodeId(1)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -571,7 +571,7 @@ async fn lost_responses_change_nothing() {
         p.put(id, "x").await;
         p.log.lose_answers.store(3, Ordering::SeqCst);
         p.streams.release(id).await.expect("closes");
-        assert_eq!(ownership(&cluster, id), Ownership::Closed(NodeId(1)), "round {round}");
+        assert_eq!(ownership(&cluster, id), Ownership::Released(NodeId(1)), "round {round}");
         assert_eq!(p.streams.open_count(), 0);
     }
     p.log.lose_answers.store(0, Ordering::SeqCst);
@@ -612,7 +612,7 @@ async fn graceful_shutdown_releases_all_streams() {
     }
     assert!(p.streams.shutdown(Duration::from_secs(10)).await);
     for id in ids {
-        assert_eq!(ownership(&cluster, id), Ownership::Closed(NodeId(1)));
+        assert_eq!(ownership(&cluster, id), Ownership::Released(NodeId(1)));
     }
     assert_eq!(p.streams.append(StreamId(1), text("x"), &|| {}).await, Err(StreamError::Fenced));
 }

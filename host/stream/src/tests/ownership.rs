@@ -708,7 +708,7 @@ async fn stream_with_an_unreadable_checkpoint_is_released() {
     *one.crash.unreadable.lock() = Some(layout::data(checkpoint.object));
     let refused = one.streams.append(id, with("6"), &|| {}).await;
     assert!(matches!(refused, Err(StreamError::Store(_))), "{refused:?}");
-    assert_eq!(stream().ownership, Ownership::Closed(NodeId(1)));
+    assert_eq!(stream().ownership, Ownership::Released(NodeId(1)));
     assert_eq!(two.all(id).await, "x");
 
     // The same with a pending transfer.

@@ -19,7 +19,7 @@ impl Placement for Builtin {
     fn decide(&self, _: &PlaceRequest<'_>) -> Verdict {
         Verdict::NoPreference("".into())
     }
-    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
+    headwater_metadata::plain_placement!();
     fn engine(&self) -> Digest {
         Digest([1; 32])
     }
@@ -46,7 +46,8 @@ async fn start(world: &World, objects: &Arc<InMemory>) -> Node {
     let mut dir = DataDir::open(&env, Path::new("/data"), NodeId(1)).expect("the data directory");
     dir.found().expect("its cluster");
     let lock = dir.lock();
-    let raft = headwater_raft::Settings::new("0.0.0.0:4637".parse().expect("an address"));
+    let mut raft = headwater_raft::Settings::new("0.0.0.0:4637".parse().expect("an address"));
+    raft.has_archive = false;
     let identity = dir.begin_process(epoch).expect("its identity");
     let transport = Transport::new(env.clone(), identity, transport::Settings::default());
     let started =
@@ -74,8 +75,9 @@ async fn start(world: &World, objects: &Arc<InMemory>) -> Node {
     let cache = BlockCache::new(&store, 1 << 20, 1 << 16);
     let settings = Settings { commit_age: Duration::from_millis(300), ..Settings::default() };
     let log = Arc::new(metadata.clone());
+    let deleter = super::fake::unarchived_deleter(log.clone(), &store);
     let streams = Streams::spawn(
-        Parts { log, stores: store.into(), cache, session, nonce, env, lease: None },
+        Parts { log, stores: store.into(), deleter, cache, session, nonce, env, lease: None },
         settings,
     );
 
@@ -102,7 +104,7 @@ async fn streams_work_on_a_real_raft_log() {
     node.streams.release(info.id).await.expect("closes");
     let view = node.metadata.view();
     let ownership = view.stream(info.id).expect("it").ownership;
-    assert_eq!(ownership, Ownership::Closed(node.session.node));
+    assert_eq!(ownership, Ownership::Released(node.session.node));
     node.streams.append(info.id, text("!"), &|| {}).await.expect("revived");
     assert!(all(&node.streams, info.id).await.ends_with("<19>!"));
     node.streams.delete(info.id, None).await.expect("deletes");

@@ -7,19 +7,17 @@
 
 use crate::age::stores_times;
 use crate::api::StreamError;
-use crate::log::prepare_deletion;
 use crate::open::{Ended, OpenStream, UncommittedRun};
 use crate::write::layers::{Layers, NewLayer};
 use crate::{Inner, Now, seconds};
 use futures_util::future::try_join_all;
-use headwater_env::{add, count, fail_point};
+use headwater_env::{add, count, fail_point, invariant};
 use headwater_metadata::version::V18;
 use headwater_metadata::{
-    Answer, CloseReasons, Command, CommitExtension, Outcome, Ownership, Position, StreamEpoch, StreamId,
-    StreamRun, WalSeq,
+    Answer, CloseReasons, Command, Outcome, Ownership, Position, StreamEpoch, StreamId, StreamRun, WalSeq,
 };
+use headwater_store::Kind;
 use headwater_store::object::{self, Object, Writer};
-use headwater_store::{Kind, invariant};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -337,14 +335,14 @@ impl Inner {
     /// Forgets the WAL below the applied trim point and returns a future that deletes it.
     pub(crate) fn trim_wal(&self) -> impl Future<Output = ()> + Send + use<> {
         let trimmed = self.applied_trim().map(|trim| self.wal.forget_below(trim));
-        let log = self.log.clone();
+        let deleter = self.deleter.clone();
         let stores = self.stores.clone();
 
         async move {
             if let Some(trimmed) = trimmed
-                && let Some(stores) = prepare_deletion(&*log, &stores).await
+                && let Some(main) = deleter.prepare().await
             {
-                trimmed.delete(stores.wal()).await;
+                trimmed.delete(&stores.pinned_wal(main)).await;
             }
         }
     }
@@ -363,8 +361,5 @@ fn commit_command(runs: Vec<StreamRun>, trim: WalSeq, covered: &Covered) -> Comm
     let reasons: CloseReasons =
         closed.filter_map(|(id, covered)| Some((*id, covered.stream.close_reason()?))).collect();
 
-    if kept.is_empty() && reasons.is_empty() {
-        return Command::Commit { runs, trim };
-    }
-    Command::CommitLayered { runs, trim, kept, added: CommitExtension { reasons } }
+    Command::commit(runs, trim, kept, reasons)
 }

@@ -58,7 +58,7 @@ fn commands_and_shipped_policies_read_few_pages() {
         for command in [
             Command::CreateStream(create),
             Command::Open { stream, epoch },
-            Command::Close { stream, epoch: StreamEpoch(1), end: Position(4), touched_ms: 0 },
+            Command::Release { stream, epoch: StreamEpoch(1), end: Position(4), touched_ms: 0 },
             Command::SetRetention { stream: next()?, retention: Retention { age: Some(3_600), bytes: None } },
             Command::Trim { stream: next()?, start: Position(4) },
             Command::DeleteStream { stream: next()?, epoch },

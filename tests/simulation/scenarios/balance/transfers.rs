@@ -30,7 +30,7 @@ fn expect_not_moved(info: &Value, source: u64) -> Result<()> {
 async fn crash_source(cluster: &mut Cluster, point: &str) -> Result<()> {
     let (client, stream) = (cluster.client(), &format!("/{point}"));
     // The first proposal after the flush is the close.
-    let blocked_at = if point == "raft.propose.send" { "close.flushed" } else { "transfer.pending" };
+    let blocked_at = if point == "raft.propose.send" { "release.flushed" } else { "transfer.pending" };
     let [source, target, third] = block_transfer(cluster, stream, blocked_at).await?;
     if point == blocked_at {
         cluster.kill(source);
@@ -67,9 +67,13 @@ fn transfer_completes_when_the_source_crashes() {
         cluster.flags = vec!["--no-set-aside"];
         cluster.start_three(3).await?;
         // In the order in which a transfer passes them.
-        for point in
-            ["transfer.pending", "close.stopped", "close.flushed", "raft.propose.send", "close.proposed"]
-        {
+        for point in [
+            "transfer.pending",
+            "release.stopped",
+            "release.flushed",
+            "raft.propose.send",
+            "release.proposed",
+        ] {
             crash_source(cluster, point).await.context(point)?;
         }
         cluster.assert_converged().await;
@@ -127,7 +131,7 @@ fn first_node_to_restart_gets_the_stream_when_both_crash() {
 fn cancel_or_delete_ends_a_transfer() {
     scenario(async |cluster| {
         cluster.start_three(5).await?;
-        let (client, stream, point) = (cluster.client(), "/cancelled", "close.flushed");
+        let (client, stream, point) = (cluster.client(), "/cancelled", "release.flushed");
         let [source, target, third] = block_transfer(cluster, stream, point).await?;
         let response = client.post(url(third, stream)).content_type(BINARY).body("lost,").follow().await?;
         ensure!(is_retryable(&response), "{}", response.describe());

@@ -234,7 +234,7 @@ fn a_free_segment_number_does_not_hide_a_restore_after_a_takeover() {
         // This is what a writer finds whose next number the cleanup has freed.
         let store = cluster.store(&cluster.world.env("operator"));
         let id = current_cluster(&store).await?.unwrap();
-        Archive::new(&store, id).supersede().await?;
+        Archive::new(&store, id).pinned().await?.supersede().await?;
         let created = cluster.client().put(url(2, "/b")).send().await;
         ensure!(!created.is_ok_and(|response| response.status.is_success()));
         let archived = Archive::new(&store, id).load().await?.state;

@@ -72,7 +72,7 @@ fn chat(wakes: &Stream, number: u64, count: u64, now: u64) -> Stream {
         name: format!("/chats/{:016x}-{:016x}", number * step + mix(number) % step, mix(!number)).into(),
         created_ms: now * 1_000,
         touched_ms: (now + RUNS * COMMIT_SECONDS) * 1_000,
-        ownership: Ownership::Closed(OWNER.node),
+        ownership: Ownership::Released(OWNER.node),
         epoch: EPOCH,
         ..wakes.clone()
     }

@@ -2,7 +2,6 @@
 
 use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
-use headwater_metadata::decision::{PlaceRequest, Verdict};
 use headwater_metadata::erasure::{Checked, ErasureCommand};
 use headwater_metadata::*;
 use headwater_store::Store;
@@ -20,21 +19,6 @@ pub const OBJECT_BYTES: u64 = 32 << 20;
 pub const OBJECT_RUNS: usize = 2_000;
 
 const MAX_PENDING_ROWS: usize = 200_000;
-
-/// The built-in placement rule.
-struct Native;
-
-impl Placement for Native {
-    fn decide(&self, _: &PlaceRequest<'_>) -> Verdict {
-        Verdict::NoPreference("".into())
-    }
-
-    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
-
-    fn engine(&self) -> Digest {
-        Digest::BUILTIN
-    }
-}
 
 /// Bytes to add to a stream.
 #[derive(Clone, Copy)]
@@ -87,7 +71,7 @@ impl History {
     }
 
     fn apply(&mut self, entry: Entry) -> Result<Vec<Answer>> {
-        let outcomes = self.state.apply(self.state.index() + 1, &entry, &Native);
+        let outcomes = self.state.apply(self.state.index() + 1, &entry, &NativePlacement);
         let answer = |outcome| match outcome {
             Outcome::Rejected(why) => bail!("the state machine rejected a command: {why}"),
             Outcome::Applied(Answer::Refused(runs)) if !runs.is_empty() => {

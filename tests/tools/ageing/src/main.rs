@@ -107,7 +107,7 @@ async fn main() -> Result<()> {
 /// Starts a cluster from the state, as a restore does.
 async fn install(store: &Store, dir: &mut DataDir, state: &State) -> Result<()> {
     let cluster = store.env().entropy.u128();
-    Archive::new(&store.scoped_to(cluster), ClusterId(cluster)).initialize(state).await?;
+    Archive::new(&store.scoped_to(cluster), ClusterId(cluster)).pinned().await?.initialize(state).await?;
     dir.seed(ClusterId(cluster), state)?;
     Ok(store.claim_generation(Generation { number: 0, cluster }).await?)
 }

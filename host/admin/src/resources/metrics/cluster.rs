@@ -77,7 +77,7 @@ fn streams(scrape: &mut Scrape, state: &AdminState, view: &View) {
     streams.add(&[("ownership", "unplaced")], totals.unplaced);
     streams.add(&[("ownership", "placed")], totals.placed);
     streams.add(&[("ownership", "opened")], totals.opened);
-    streams.add(&[("ownership", "closed")], totals.closed);
+    streams.add(&[("ownership", "closed")], totals.released);
     let mut streams = scrape.gauge("headwater_assigned_streams", "Streams assigned to this node.");
     streams.add(&[("state", "placed")], assigned.placed);
     streams.add(&[("state", "opened")], assigned.opened);

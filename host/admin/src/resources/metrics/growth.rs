@@ -8,8 +8,8 @@ pub fn collect(scrape: &mut Scrape, state: &AdminState) {
     let view = metadata.view();
     let now = env.clock.monotonic();
     let now_ms = env.now_ms();
-    let erasure_age = controller.movement.erasure_age(&view, now_ms).map_or(0, |(age, _)| age.as_secs());
-    let collection_age = controller.movement.collection_outage(now).map_or(0, |(age, _)| age.as_secs());
+    let erasure_age = controller.erasures.age(&view, now_ms).map_or(0, |(age, _)| age.as_secs());
+    let collection_age = controller.collection.current(now).map_or(0, |(age, _)| age.as_secs());
     let snapshot_age = view.archive_snapshot_ms().map_or(0, |at_ms| now_ms.saturating_sub(at_ms) / 1_000);
 
     for (name, help, value) in [

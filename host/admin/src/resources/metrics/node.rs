@@ -52,7 +52,7 @@ fn raft(scrape: &mut Scrape, state: &AdminState) {
 
     let help =
         "Time from proposing a metadata command until its outcome is applied here, or until it times out.";
-    scrape.histogram("headwater_raft_proposal_duration_seconds", help).set(metadata.proposal_latency());
+    scrape.histogram("headwater_raft_proposal_duration_seconds", help).set(status.proposal_latency);
     let help = "1 while the node with this id responds. The leader reports all nodes; a follower reports the \
                 leader, and the missing voters while there is no quorum.";
     let mut reachable = scrape.gauge("headwater_peer_reachable", help);

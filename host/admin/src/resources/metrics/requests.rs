@@ -6,8 +6,6 @@ use crate::AdminState;
 pub fn collect(scrape: &mut Scrape, state: &AdminState) {
     let frontend = &state.frontend;
     scrape.fields("headwater_http", frontend.counters().described());
-    let help = "Responses to clients with a 5xx status. Compare with headwater_http_requests_total.";
-    scrape.counter("headwater_http_server_errors_total", help).set(frontend.traffic().errors);
     let help = "Time from the request headers to the response headers, which for a long-poll includes its wait. \
                 A forwarded request is also counted as local by the node that serves it.";
     let mut durations = scrape.histogram("headwater_http_request_duration_seconds", help);

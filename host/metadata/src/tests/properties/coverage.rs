@@ -21,10 +21,10 @@ macro_rules! kinds {
 
 kinds! {
     SetNode Evict Disown Leave Report RemoveNode ReadmitNode PruneSessions Advertise SetHealth BoundLease
-    CreateStream CreatePlaced DeleteStream Place PlaceFirst PlaceDecided Open OpenChecked Close GiveUp
+    CreateStream CreatePlaced DeleteStream Place PlaceFirst PlaceDecided Open OpenChecked Release GiveUp
     Transfer TransferChecked CompleteTransfer CancelTransfer SetAutoRebalance
     Commit CommitLayered Replace Merge Relocate Trim DropRuns Forget SetRetention SetDefaults SetQuota
-    CreateWithClosing CreateOpened CloseWithRenewal RecoverWithReasons
+    CreateWithClosing CreateOpened ReleaseWithRenewal RecoverWithReasons
     RecoverSession KeepLog AcceptLoss UseWalStore SeeWalServer PruneArchive
     PutPolicy RemovePolicy RefusePolicy ActivatePolicy ActivateConfigured ActivateOnProbation EndProbation
     LimitFaults RollBackPolicy ShadowPolicy ShadowConfigured ResetPlacement;

@@ -122,8 +122,8 @@ pub(super) fn with_closing(command: Command, x: u8, y: u8) -> Command {
             }
             Command::CreateWithClosing { create, is_placed: y % 5 == 0, closing }
         }
-        Command::Close { stream, epoch, end, touched_ms } => {
-            Command::CloseWithRenewal { stream, epoch, end, touched_ms, renewal: Renewal::at(y.into()) }
+        Command::Release { stream, epoch, end, touched_ms } => {
+            Command::ReleaseWithRenewal { stream, epoch, end, touched_ms, renewal: Renewal::at(y.into()) }
         }
         Command::CommitLayered { runs, trim, kept, .. } => {
             let reasons = runs.iter().map(|run| (run.stream, reason)).collect();

@@ -109,7 +109,7 @@ impl Writer {
             0..=4 => self.create(cluster, by, which, x, y),
             5..=7 => Command::Place { stream },
             8..=12 => Command::Open { stream, epoch },
-            13..=15 => Command::Close { stream, epoch, end, touched_ms: u64::from(y) },
+            13..=15 => Command::Release { stream, epoch, end, touched_ms: u64::from(y) },
             16..=21 => {
                 let streams = [Some(stream), (y % 3 == 0).then_some(mine)];
                 let streams = streams.into_iter().flatten().filter_map(|id| state.stream(id));
@@ -494,7 +494,17 @@ impl Placement for Erratic {
         }
     }
 
-    fn not_a_candidate(&self, _: Digest, _: NodeId) {}
+    fn inputs(&self, _: Digest, _: &Config) -> Inputs {
+        Inputs::default()
+    }
+
+    fn group(&self, _: &GroupRequest<'_>) -> Result<Option<Arc<str>>, Verdict> {
+        Ok(None)
+    }
+
+    fn observer(&self) -> &dyn PlacementObserver {
+        &()
+    }
 
     fn engine(&self) -> Digest {
         ENGINE

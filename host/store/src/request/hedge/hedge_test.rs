@@ -165,8 +165,8 @@ async fn an_erasure_waits_for_a_copy_that_arrives_after_the_trim() {
     bucket.delay(Op::Put, Fault::Late, 3_000);
     append(&wal, 0).await.unwrap();
     let end = cut_wal(&wal).await.unwrap();
-    wal.delete_below(end).await;
-    assert!(is_wal_erased(&wal, &bucket.store, end).await);
+    wal.forget_below(end).delete(&bucket.store.on_any_server()).await;
+    assert!(is_wal_erased(&wal, &bucket.store.on_any_server(), end).await);
     bucket.store.env().clock.sleep(Duration::from_secs(5)).await;
     assert_eq!(bucket.wal_objects().await, [0; 0]);
 }
@@ -179,8 +179,8 @@ async fn a_copy_that_arrives_after_the_seal_changes_no_recovery() {
     bucket.delay(Op::Put, Fault::Late, 3_000);
     append(&wal, 0).await.unwrap();
     let log = seal(store, N1, 7, WalFormat::Objects, WalSeq(0), N2).await.unwrap();
-    assert_eq!((log.end, replay(store, &log).count().await), (WalSeq(1), 1));
-    assert!(delete_log(store, &log).await);
+    assert_eq!((log.end, replay(store, &log).map(Result::unwrap).count().await), (WalSeq(1), 1));
+    assert!(delete_log(&store.on_any_server(), &log).await);
     store.wait_for_copies().await;
     assert_eq!(bucket.wal_objects().await, [0, 1]);
     assert_eq!(seal(store, N1, 7, WalFormat::Objects, WalSeq(0), N2).await.unwrap(), log);

@@ -79,7 +79,7 @@ async fn sealed(store: &Store, from: u64) -> SealedLog {
 }
 
 async fn replayed(store: &Store, log: &SealedLog) -> Vec<Replayed> {
-    replay(store, log).collect().await
+    replay(store, log).map(Result::unwrap).collect().await
 }
 
 fn sound(n: u64, len: usize) -> Replayed {
@@ -131,10 +131,10 @@ async fn acknowledged_records_replay_and_sealed_wal_rejects_appends() {
     assert!(wal.reserve(1).await.is_err());
     // Sealing again, from another node or after the files are deleted, finds the same end.
     assert_eq!(sealed(store, 3).await, log);
-    assert!(delete_log(store, &log).await);
+    assert!(delete_log(&store.on_any_server(), &log).await);
     assert_eq!(setup.list(), [END]);
     assert_eq!(sealed(store, 3).await, log);
-    assert!(delete_log(store, &log).await);
+    assert!(delete_log(&store.on_any_server(), &log).await);
 }
 
 /// Cases: ATT-05a.
@@ -224,7 +224,7 @@ async fn segments_roll_over_and_are_recycled() {
         if n == 12 {
             // Two groups per segment: 0 1, 2 3, … Everything below 9 is committed.
             assert_eq!(wal.backlog().0, 7);
-            wal.delete_below(WalSeq(9)).await;
+            wal.forget_below(WalSeq(9)).delete(&store.on_any_server()).await;
             assert_eq!(wal.backlog(), (3, 4 * 3 * EIGHTH as u64));
         }
     }
@@ -247,7 +247,7 @@ async fn undeleted_segments_are_not_backlog() {
         append(wal, n, 3 * EIGHTH).await;
     }
     assert_eq!(wal.backlog().0, 3);
-    drop(wal.delete_below(WalSeq(6)));
+    drop(wal.forget_below(WalSeq(6)));
     assert_eq!(wal.backlog().0, 1);
 }
 
@@ -271,7 +271,7 @@ async fn abandoned_segment_does_not_end_the_wal() {
     let Setup { store, wal, .. } = &setup;
     append(wal, 0, 5 * EIGHTH).await;
     append(wal, 1, 5 * EIGHTH).await;
-    wal.delete_below(WalSeq(1)).await;
+    wal.forget_below(WalSeq(1)).delete(&store.on_any_server()).await;
     // It becomes the next segment, unless one is already being created.
     setup.has_spare().await;
     let begun = ["the beginning".into()];
@@ -287,7 +287,7 @@ async fn stale_group_in_recycled_segment_is_ignored() {
     for n in 0..3 {
         append(wal, n, 5 * EIGHTH).await;
     }
-    wal.delete_below(WalSeq(2)).await;
+    wal.forget_below(WalSeq(2)).delete(&store.on_any_server()).await;
     // The segment of group 0 or 1 is recycled for 3, and still holds the old group after the new one.
     append(wal, 3, 10).await;
     append(wal, 4, 8 * EIGHTH).await;
@@ -597,7 +597,7 @@ async fn unsupported_version_fails_the_replay() {
     append(wal, 1, 10).await;
     let log = sealed(store, 0).await;
     setup.overwrite(&name(0), ALIGN, &next_version_group(7, 1));
-    let first = crate::recover::try_replay(store, &log).next().await.expect("one result");
+    let first = replay(store, &log).next().await.expect("one result");
     let error = first.expect_err("unsupported version").to_string();
     assert!(error.contains(&format!("{}: unsupported format version 3,", name(0))), "{error}");
 }
@@ -612,6 +612,6 @@ async fn unsupported_end_marker_version_fails_the_seal_and_keeps_the_wal() {
     let result = seal(store, N1, 7, WalFormat::Files, WalSeq(0), N2).await;
     let error = result.expect_err("unsupported version").to_string();
     assert!(error.contains("end: unsupported format version 2,"), "{error}");
-    assert!(!crate::recover::delete_rest(store, N1, WalFormat::Files).await);
+    assert!(!crate::recover::delete_rest(&store.on_any_server(), N1, WalFormat::Files).await);
     assert!(setup.sealed.join(name(0)).exists());
 }

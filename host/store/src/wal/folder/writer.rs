@@ -4,6 +4,7 @@ use super::SEGMENT;
 use super::buffer::WriteBuffer;
 use super::pool::SegmentPool;
 use super::segment::aligned;
+use crate::Pinned;
 use crate::error::failure::{FailureKind, Reason};
 use crate::metrics::health::Activity;
 use crate::store::Store;
@@ -144,7 +145,7 @@ impl Log for FolderLog {
         Some(Box::pin(self.check_unsealed()))
     }
 
-    fn delete<'a>(&'a self, _: &'a Store, _: WalSeq, below: WalSeq) -> BoxFuture<'a, bool> {
+    fn delete<'a>(&'a self, _: &'a Pinned, _: WalSeq, below: WalSeq) -> BoxFuture<'a, bool> {
         let shared = self.shared.clone();
         Box::pin(async move {
             let trimmed = self.store.env().spawn_blocking(move || shared.pool.trim(below)).await;

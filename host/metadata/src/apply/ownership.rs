@@ -1,4 +1,4 @@
-//! Ownership commands: `Open`, `Close` and `GiveUp`. They guarantee at most one owner per stream.
+//! Ownership commands: `Open`, `Release` and `GiveUp`. They guarantee at most one owner per stream.
 
 use super::{Apply, CommandResult, Done};
 use crate::command::{Answer, Rejection};
@@ -48,7 +48,7 @@ impl Apply<'_> {
     }
 
     /// Releases a fully committed stream. A pending transfer completes by placing the stream on its target.
-    pub(super) fn close(
+    pub(super) fn release(
         &mut self,
         id: StreamId,
         epoch: StreamEpoch,
@@ -56,8 +56,8 @@ impl Apply<'_> {
         touched_ms: u64,
     ) -> CommandResult {
         let stream = self.existing(id)?;
-        let closed_before = stream.ownership == Ownership::Closed(self.by.node);
-        if closed_before && stream.epoch == epoch && stream.end == end {
+        let is_released = stream.ownership == Ownership::Released(self.by.node);
+        if is_released && stream.epoch == epoch && stream.end == end {
             return Ok(Done::Redundant(Answer::Done));
         }
 
@@ -68,7 +68,7 @@ impl Apply<'_> {
 
         let node = self.by.node;
         self.state.change_stream(id, |stream| {
-            release_ownership(stream, Ownership::Closed(node));
+            release_ownership(stream, Ownership::Released(node));
             stream.touched_ms = stream.touched_ms.max(touched_ms);
         });
         Ok(Done::Applied(Answer::Done))
@@ -79,7 +79,7 @@ impl Apply<'_> {
         self.opened(id, epoch)?;
         let node = self.by.node;
         self.state.change_stream(id, |stream| {
-            release_ownership(stream, Ownership::Closed(node));
+            release_ownership(stream, Ownership::Released(node));
             stream.damaged = true;
         });
         self.state.set_checkpoints(id, &[]);

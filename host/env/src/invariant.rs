@@ -19,10 +19,8 @@ pub struct AbortOnPanic;
 
 impl Drop for AbortOnPanic {
     fn drop(&mut self) {
-        tracing::error!(
-            "aborting, because an internal check of a stream or its WAL has failed; please report this bug"
-        );
-        headwater_env::stderr::flush();
+        tracing::error!("aborting, because an internal check has failed; please report this bug");
+        crate::stderr::flush();
         std::process::abort();
     }
 }
