@@ -7,7 +7,7 @@ import typescript from "typescript-eslint"
 const markup = "/^(dangerouslySetInnerHTML|innerHTML|outerHTML|insertAdjacentHTML|setHTMLUnsafe|srcdoc)$/"
 
 export default defineConfig(
-  { ignores: ["**/dist", "host/cli/typescript/build"] },
+  { ignores: ["**/dist", "guest/sdk-typescript/build"] },
   // Not linted. Do not add to this list.
   {
     ignores: [

@@ -1,8 +1,8 @@
 //! The releases, access to their fixtures, and the guard against changing them.
 
 use anyhow::{Context, Result, ensure};
-use headwater_metadata::version::{V14, V15, V16, V17, V18, V19, V20, V21};
-use headwater_policy::digest_of;
+use headwater_node_metadata::version::{V14, V15, V16, V17, V18, V19, V20, V21};
+use headwater_node_policy::digest_of;
 use serde::de::DeserializeOwned;
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -5,7 +5,7 @@ use crate::sandbox::{Sandbox, Server};
 use crate::transcript::Replay;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::{Client, files_below};
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
 use headwater_node_server::Settings;
 use serde_json::Value;
 use std::fs;

@@ -10,7 +10,7 @@ use headwater_harness::sse::Events;
 use headwater_harness::tools::release_binary;
 use headwater_harness::wait::WAIT_TIMEOUT;
 use headwater_harness::{Cluster, Node, eventually, placed_stream, reads_everywhere, run, transfer};
-use headwater_metadata::version::{LATEST, V16};
+use headwater_node_metadata::version::{LATEST, V16};
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::path::PathBuf;

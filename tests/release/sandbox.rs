@@ -6,10 +6,10 @@
 use crate::fixtures::Release;
 use anyhow::{Context, Result, ensure};
 use flate2::read::GzDecoder;
-use headwater_env::{BoxFuture, Clock, Connection, Env, Listener, Net};
 use headwater_harness::postgres::{PASSWORD, Postgres};
 use headwater_harness::{Client, eventually};
-use headwater_metadata::NodeId;
+use headwater_node_env::{BoxFuture, Clock, Connection, Env, Listener, Net};
+use headwater_node_metadata::NodeId;
 use headwater_node_server::config::LogFormat;
 use headwater_node_server::{Components, Node, Settings};
 use std::collections::BTreeMap;

@@ -4,7 +4,7 @@ use crate::fixtures::{Release, test_releases};
 use crate::sandbox::Sandbox;
 use crate::transcript::Replay;
 use anyhow::{Result, ensure};
-use headwater_metadata::Digest;
+use headwater_node_metadata::Digest;
 use headwater_node_server::config::WalForm;
 
 test_releases!([until_7075317b, r2e83b061]: recovers_a_node_with_a_file_wal);

@@ -5,8 +5,8 @@ use crate::compare::differences;
 use crate::sandbox::{ROOT, Sandbox, Server};
 use anyhow::{Context, Result, ensure};
 use headwater_harness::{Client, eventually};
-use headwater_metadata::View;
-use headwater_metadata::version::V17;
+use headwater_node_metadata::View;
+use headwater_node_metadata::version::V17;
 use headwater_node_protocol::offset;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -51,8 +51,9 @@ pub struct Step {
 /// Replaces the digests of the embedded policies, whole or abbreviated.
 fn with_released_digests(mut text: String) -> String {
     for (name, released) in RELEASED_POLICIES {
-        let component = headwater_policy::shipped::get(name).expect("a released policy is still shipped");
-        let digest = headwater_policy::digest_of(component).to_string();
+        let component =
+            headwater_node_policy::shipped::get(name).expect("a released policy is still shipped");
+        let digest = headwater_node_policy::digest_of(component).to_string();
         text = text.replace(&digest, released).replace(&digest[..12], &released[..12]);
     }
     text

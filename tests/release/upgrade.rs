@@ -7,7 +7,7 @@ use crate::storage::VOLATILE;
 use crate::transcript::Replay;
 use anyhow::Result;
 use headwater_harness::{Admin, Client};
-use headwater_metadata::version::{LATEST, V14, V15};
+use headwater_node_metadata::version::{LATEST, V14, V15};
 use headwater_node_server::config::WalForm;
 use serde_json::{Value, json};
 use std::time::Duration;

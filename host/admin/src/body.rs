@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 pub type Body = Full<Bytes>;
 
 /// The largest policy component plus some headroom.
-const MAX_BODY_BYTES: usize = headwater_policy::MAX_COMPONENT_BYTES + 64 * 1024;
+const MAX_BODY_BYTES: usize = headwater_node_policy::MAX_COMPONENT_BYTES + 64 * 1024;
 /// How much of an oversized body is read before it is rejected.
 const MAX_DRAIN_BYTES: usize = 8 * MAX_BODY_BYTES;
 

@@ -1,6 +1,6 @@
 //! Bounds the work that is done for one request.
 
-use headwater_env::Env;
+use headwater_node_env::Env;
 use std::sync::Arc;
 use std::time::Duration;
 

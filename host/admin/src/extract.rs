@@ -5,7 +5,7 @@
 use crate::state::RouterState;
 use crate::{AdminState, Problem};
 use axum::extract::{FromRequestParts, MatchedPath};
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use http::request::Parts;
 use http::{StatusCode, header};
 use std::str::FromStr;

@@ -1,7 +1,7 @@
 //! The admin API and the dashboard, on their own listener. With `--public-admin`, the client listener serves the API too.
 //!
 //! `routes.rs` lists the handlers in `resources/`. Both the router and the OpenAPI document are built from that
-//! list. Request and response types are in `headwater-node-api`, which the CLI shares.
+//! list. Request and response types are in `headwater-node-admin-api`, which the CLI shares.
 
 mod access;
 mod body;

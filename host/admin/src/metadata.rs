@@ -1,8 +1,8 @@
 //! Reads and changes the replicated metadata, mapping failures to HTTP statuses.
 
 use crate::{AdminState, Problem};
-use headwater_metadata::{Command, Digest, Outcome, Rejection, View};
-use headwater_raft::ProposeError;
+use headwater_node_metadata::{Command, Digest, Outcome, Rejection, View};
+use headwater_node_raft::ProposeError;
 use http::StatusCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub async fn propose(state: &AdminState, command: Command) -> Result<Outcome, Pr
         Command::Evict { .. }
             | Command::RollBackPolicy { .. }
             | Command::CancelTransfer { .. }
-            | Command::SetAutoRebalance(headwater_metadata::AutoRebalance { enabled: false, .. })
+            | Command::SetAutoRebalance(headwater_node_metadata::AutoRebalance { enabled: false, .. })
     ) || command.as_activate() == Some(Digest::BUILTIN);
     crate::quorum::require(state)?;
     let result = state.metadata.propose(command).await;

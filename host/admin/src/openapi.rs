@@ -1,6 +1,6 @@
 //! The parts of the OpenAPI document that operations share: path parameters, errors, headers and security.
 
-use headwater_node_api::problem::ProblemDetails;
+use headwater_node_admin_api::problem::ProblemDetails;
 use std::collections::BTreeMap;
 use utoipa::openapi::path::{Operation, Parameter, ParameterBuilder, ParameterIn};
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};

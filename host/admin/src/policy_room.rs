@@ -2,7 +2,7 @@
 
 use crate::metadata::{check_outcome, latest_view};
 use crate::{AdminState, Problem};
-use headwater_metadata::{Command, Digest, MAX_COMPONENTS, MAX_POLICIES, Outcome, Rejection, State};
+use headwater_node_metadata::{Command, Digest, MAX_COMPONENTS, MAX_POLICIES, Outcome, Rejection, State};
 use http::StatusCode;
 
 /// A component that is about to be stored.
@@ -60,8 +60,8 @@ fn versions_to_remove(view: &State, upload: Upload<'_>) -> Option<Vec<Digest>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_metadata::testing::{session, three};
-    use headwater_metadata::{Answer, Needs};
+    use headwater_node_metadata::testing::{session, three};
+    use headwater_node_metadata::{Answer, Needs};
 
     const MIB: usize = 1 << 20;
 

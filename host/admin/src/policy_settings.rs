@@ -5,11 +5,11 @@ use crate::policy_status::policy_name;
 use crate::resources::policies::run_validation;
 use crate::resources::shipped::update_hint;
 use crate::{AdminState, Problem};
-use headwater_metadata::decision::{Config, MAX_CONFIG, OnFailure, Settings};
-use headwater_metadata::version::{V15, V16};
-use headwater_metadata::{Digest, Placement, View};
-use headwater_node_api::policies::{FailureMode, PolicySettings};
-use headwater_policy::{CheckError, Planner, rules, shipped};
+use headwater_node_admin_api::policies::{FailureMode, PolicySettings};
+use headwater_node_metadata::decision::{Config, MAX_CONFIG, OnFailure, Settings};
+use headwater_node_metadata::version::{V15, V16};
+use headwater_node_metadata::{Digest, Placement, View};
+use headwater_node_policy::{CheckError, Planner, rules, shipped};
 use http::StatusCode;
 
 /// What a request says about a policy's settings.

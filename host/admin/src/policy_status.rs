@@ -1,9 +1,9 @@
 //! Explains to an operator why the active policy is not in effect.
 
 use crate::AdminState;
-use headwater_metadata::decision::OnFailure;
-use headwater_metadata::{Audit, Digest, PolicyChange, View};
-use headwater_policy::Policies;
+use headwater_node_metadata::decision::OnFailure;
+use headwater_node_metadata::{Audit, Digest, PolicyChange, View};
+use headwater_node_policy::Policies;
 
 /// A policy's display name.
 pub fn policy_name(view: &View, digest: Digest) -> String {

@@ -3,7 +3,7 @@
 use crate::Body;
 use axum::response::IntoResponse;
 use bytes::Bytes;
-use headwater_node_api::problem::ProblemDetails;
+use headwater_node_admin_api::problem::ProblemDetails;
 use headwater_node_http::rejection;
 use http::{HeaderValue, Method, Response, StatusCode, header};
 

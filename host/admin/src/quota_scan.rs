@@ -4,8 +4,8 @@
 //! those that this node has traffic for.
 
 use crate::AdminState;
-use headwater_metadata::State;
-use headwater_metadata::tenant::{Quota, Resource};
+use headwater_node_metadata::State;
+use headwater_node_metadata::tenant::{Quota, Resource};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -122,8 +122,8 @@ impl PrefixUse {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_metadata::testing::{Cluster, session};
-    use headwater_metadata::{Command, Entry, Outcome, version};
+    use headwater_node_metadata::testing::{Cluster, session};
+    use headwater_node_metadata::{Command, Entry, Outcome, version};
 
     fn cluster() -> Cluster {
         let mut cluster = Cluster::default();

@@ -2,10 +2,10 @@
 //! that it may stop the next node.
 
 use crate::AdminState;
-use headwater_metadata::Session;
-use headwater_node_api::Phase;
+use headwater_node_admin_api::Phase;
 use headwater_node_http::{Probe, ProbeCheck};
-use headwater_raft::{Behind, MAX_RESTART_GRACE, Obstacle, PendingVote, is_cut_off, obstacle};
+use headwater_node_metadata::Session;
+use headwater_node_raft::{Behind, MAX_RESTART_GRACE, Obstacle, PendingVote, is_cut_off, obstacle};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;

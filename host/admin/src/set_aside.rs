@@ -1,7 +1,7 @@
 //! Describes a node that is set aside, in the same words everywhere. Pure.
 
-use headwater_metadata::health::{Grade, Health};
-use headwater_node_api::nodes::{SetAside, SetAsideGrade};
+use headwater_node_admin_api::nodes::{SetAside, SetAsideGrade};
+use headwater_node_metadata::health::{Grade, Health};
 
 pub fn describe(health: Health) -> SetAside {
     SetAside {

@@ -1,6 +1,6 @@
 //! Finds the separate WAL stores that the cluster still needs. Pure.
 
-use headwater_metadata::{NodeId, View, WalStore};
+use headwater_node_metadata::{NodeId, View, WalStore};
 use std::collections::BTreeMap;
 
 /// A WAL store and the sessions that depend on it.

@@ -1,7 +1,7 @@
 //! The admin listener before a node is attached. As a unit test, this would compile every handler a second time.
 
-use headwater_env::Env;
 use headwater_node_admin::Settings;
+use headwater_node_env::Env;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

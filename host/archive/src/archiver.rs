@@ -6,9 +6,9 @@ use crate::segment::Segment;
 use crate::writer::Writer;
 use crate::{Archive, ArchiveError, Scrub, prune, recent, rival};
 use futures_util::future::join;
-use headwater_env::{Backoff, BoxFuture, boxed};
-use headwater_raft::{BoxError, Metadata};
-use headwater_store::{IdObject, Pacer};
+use headwater_node_env::{Backoff, BoxFuture, boxed};
+use headwater_node_raft::{BoxError, Metadata};
+use headwater_node_store::{IdObject, Pacer};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -8,8 +8,8 @@ use crate::objects::LOG;
 use crate::segment::{Head, Segment};
 use crate::writer::Writer;
 use crate::{ArchiveError, current_cluster};
-use headwater_metadata::{Command, Entry, ObjectKey, View};
-use headwater_store::layout;
+use headwater_node_metadata::{Command, Entry, ObjectKey, View};
+use headwater_node_store::layout;
 use std::collections::BTreeSet;
 
 /// Whether `segment` may be written after `head`. If not, the head must be looked up again.

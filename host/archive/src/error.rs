@@ -1,7 +1,7 @@
 //! Errors of the archive.
 
-use headwater_raft::FetchError;
-use headwater_store::StoreError;
+use headwater_node_raft::FetchError;
+use headwater_node_store::StoreError;
 use object_store::path::Path;
 
 /// The one operation that does not involve the store.

@@ -7,8 +7,8 @@ use crate::fence::MARKER;
 use crate::objects::{LOG, SNAPSHOTS};
 use futures_util::future::{try_join, try_join_all};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use headwater_raft::ClusterId;
-use headwater_store::{Generation, Store, StoreError, layout, resembles_id};
+use headwater_node_raft::ClusterId;
+use headwater_node_store::{Generation, Store, StoreError, layout, resembles_id};
 use object_store::path::Path;
 use std::collections::{BTreeMap, BTreeSet};
 

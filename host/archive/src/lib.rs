@@ -39,8 +39,8 @@ pub use recent::{Extended, WalPlace, log_recent};
 pub use replay::{Loaded, load};
 pub use scrub::Scrub;
 
-use headwater_raft::ClusterId;
-use headwater_store::{Store, StoreError};
+use headwater_node_raft::ClusterId;
+use headwater_node_store::{Store, StoreError};
 
 /// The Raft cluster id of the store's latest generation, or `None` if the store holds no cluster.
 pub async fn current_cluster(store: &Store) -> Result<Option<ClusterId>, StoreError> {

@@ -2,11 +2,11 @@
 
 use crate::segment::{Head, Segment};
 use crate::{ArchiveError, parts};
-use headwater_metadata::storage::Sink;
-use headwater_metadata::{LogPoint, State};
-use headwater_node_engine::Engine;
-use headwater_raft::ClusterId;
-use headwater_store::{Listing, Store, layout};
+use headwater_node_metadata::storage::Sink;
+use headwater_node_metadata::{LogPoint, State};
+use headwater_node_metadata_disk::Engine;
+use headwater_node_raft::ClusterId;
+use headwater_node_store::{Listing, Store, layout};
 use object_store::path::Path;
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -6,12 +6,12 @@
 use crate::ArchiveError;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
-use headwater_env::Env;
-use headwater_metadata::State;
-use headwater_metadata::snapshot::{self, Chunks, DecodeError, LoadError, Loader, Verifier};
-use headwater_metadata::storage::Sink;
-use headwater_node_engine::Engine;
-use headwater_store::{Pinned, Store, StoreError};
+use headwater_node_env::Env;
+use headwater_node_metadata::State;
+use headwater_node_metadata::snapshot::{self, Chunks, DecodeError, LoadError, Loader, Verifier};
+use headwater_node_metadata::storage::Sink;
+use headwater_node_metadata_disk::Engine;
+use headwater_node_store::{Pinned, Store, StoreError};
 use object_store::path::Path;
 use std::iter::Peekable;
 use std::sync::Arc;

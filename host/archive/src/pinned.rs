@@ -3,8 +3,8 @@
 use crate::objects::{FENCES, LOG, SNAPSHOTS};
 use crate::segment::{Head, Segment};
 use crate::{Archive, ArchiveError, parts};
-use headwater_metadata::{LogPoint, State};
-use headwater_store::Pinned;
+use headwater_node_metadata::{LogPoint, State};
+use headwater_node_store::Pinned;
 use std::ops::Deref;
 
 /// An archive that can be changed.

@@ -7,8 +7,8 @@
 use crate::objects::{LOG, SNAPSHOTS};
 use crate::segment::Head;
 use crate::writer::Writer;
-use headwater_metadata::{ArchiveFloor, Command, Outcome};
-use headwater_raft::BoxError;
+use headwater_node_metadata::{ArchiveFloor, Command, Outcome};
+use headwater_node_raft::BoxError;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(5);

@@ -6,12 +6,12 @@ use crate::replay::Replay;
 use crate::segment::Segment;
 use crate::{Archive, ArchiveError};
 use bytes::Bytes;
-use headwater_env::{BoxFuture, fail_point};
-use headwater_metadata::State;
-use headwater_metadata::version::V20;
-use headwater_raft::{Metadata, RecentSource};
-use headwater_store::is_wal_idle;
-use headwater_store::wal::{Wal, WalError};
+use headwater_node_env::{BoxFuture, fail_point};
+use headwater_node_metadata::State;
+use headwater_node_metadata::version::V20;
+use headwater_node_raft::{Metadata, RecentSource};
+use headwater_node_store::is_wal_idle;
+use headwater_node_store::wal::{Wal, WalError};
 use std::time::Duration;
 
 /// Not an object. The checksum covers it, which ties a segment to its generation.

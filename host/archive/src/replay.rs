@@ -5,11 +5,11 @@ use crate::segment::{Head, Segment};
 use crate::{Archive, ArchiveError};
 use futures_util::future::join;
 use futures_util::stream::{self, StreamExt};
-use headwater_env::{BoxFuture, boxed};
-use headwater_metadata::storage::Sink;
-use headwater_metadata::{Entry, NativePlacement, State, version};
-use headwater_raft::ClusterId;
-use headwater_store::Store;
+use headwater_node_env::{BoxFuture, boxed};
+use headwater_node_metadata::storage::Sink;
+use headwater_node_metadata::{Entry, NativePlacement, State, version};
+use headwater_node_raft::ClusterId;
+use headwater_node_store::Store;
 use object_store::path::Path;
 use std::sync::Arc;
 

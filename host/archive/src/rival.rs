@@ -8,8 +8,8 @@ use crate::objects::{FENCES, LOG};
 use crate::pinned::Written;
 use crate::segment::{Head, Segment};
 use crate::writer::Writer;
-use headwater_metadata::codec;
-use headwater_raft::ArchiveSource;
+use headwater_node_metadata::codec;
+use headwater_node_raft::ArchiveSource;
 
 /// A write that was in flight may have taken one number. A segment after that began after the check.
 const MAX_PROBES: usize = 2;

@@ -4,8 +4,8 @@
 
 use crate::{Archive, ArchiveError, parts};
 use futures_util::stream::{self, StreamExt};
-use headwater_metadata::snapshot::Verifier;
-use headwater_store::Store;
+use headwater_node_metadata::snapshot::Verifier;
+use headwater_node_store::Store;
 use object_store::path::Path;
 use std::ops::Range;
 

@@ -5,8 +5,8 @@
 
 use crate::ArchiveError;
 use bytes::Bytes;
-use headwater_metadata::{Digest, Entry, LogPoint, codec};
-use headwater_raft::{ArchiveSource, CommittedEntries};
+use headwater_node_metadata::{Digest, Entry, LogPoint, codec};
+use headwater_node_raft::{ArchiveSource, CommittedEntries};
 use object_store::path::Path;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

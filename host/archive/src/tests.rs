@@ -4,10 +4,10 @@ use crate::objects::{LOG, SNAPSHOTS};
 use crate::pinned::{PinnedArchive, Written};
 use crate::segment::{Segment, frame};
 use crate::{Archive, ArchiveError, Scrub, parts};
-use headwater_env::sim::World;
-use headwater_metadata::{Digest, LogPoint, State};
-use headwater_raft::ClusterId;
-use headwater_store::Store;
+use headwater_node_env::sim::World;
+use headwater_node_metadata::{Digest, LogPoint, State};
+use headwater_node_raft::ClusterId;
+use headwater_node_store::Store;
 use object_store::path::Path;
 
 fn state_at(index: u64) -> State {
@@ -137,11 +137,11 @@ async fn only_damage_after_the_snapshot_matters() {
 
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_in_parts_is_read_back_and_deleted_whole() {
-    use headwater_metadata::testing::{session, three};
-    let store = Store::open("memory://", headwater_env::Env::real()).unwrap();
+    use headwater_node_metadata::testing::{session, three};
+    let store = Store::open("memory://", headwater_node_env::Env::real()).unwrap();
     let mut cluster = three();
     let archive = Archive::new(&store, ClusterId(1)).pinned().await.unwrap();
-    cluster.apply(headwater_metadata::Entry::Upgrade(headwater_metadata::version::LATEST));
+    cluster.apply(headwater_node_metadata::Entry::Upgrade(headwater_node_metadata::version::LATEST));
     cluster.open_stream(session(1, 10), "/a");
     let keys = async || store.list_objects(&archive.path(SNAPSHOTS)).await.unwrap();
     archive.initialize(&cluster.state).await.unwrap();

@@ -1,7 +1,7 @@
 //! App tokens: credentials for all streams that are part of a node's configuration, and are stored nowhere. Pure.
 
 use crate::cache::is_equal;
-use headwater_metadata::{Digest, sha256};
+use headwater_node_metadata::{Digest, sha256};
 
 /// One accepted value.
 #[derive(Clone, Copy)]

@@ -4,8 +4,8 @@
 //! number of unknown tokens causes more than 20 barriers per second.
 
 use crate::grant::Denial;
-use headwater_env::{Env, count};
-use headwater_raft::Log;
+use headwater_node_env::{Env, count};
+use headwater_node_raft::Log;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;

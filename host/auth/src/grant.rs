@@ -4,7 +4,7 @@ use crate::app_token::AppToken;
 use crate::key::Key;
 use crate::rate::Limiter;
 use crate::scope::{Permission, Scope};
-use headwater_metadata::access::TokenId;
+use headwater_node_metadata::access::TokenId;
 use std::borrow::Cow;
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -4,7 +4,7 @@ use crate::key::{Key, KeySet};
 use anyhow::{Context, Result, bail};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use http::{Request, header};
 use serde::{Serialize, Serializer};
 use std::collections::BTreeSet;
@@ -240,7 +240,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_file_without_a_usable_key_stops_the_start() {
-        let env = headwater_env::sim::World::new(1).env("n");
+        let env = headwater_node_env::sim::World::new(1).env("n");
         let file = PathBuf::from("/etc/keys");
         env.disk.create_dir_all(file.parent().unwrap()).unwrap();
         for (keys, expected) in

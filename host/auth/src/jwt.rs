@@ -9,7 +9,7 @@ use crate::jwks::JwksSource;
 use crate::key::Key;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use headwater_metadata::sha256;
+use headwater_node_metadata::sha256;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};

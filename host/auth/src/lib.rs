@@ -36,7 +36,7 @@ pub use jwt::JwtOptions;
 pub use refusals::{Refusal, RefusalLog};
 pub use scope::{Permission, Prefix, Scope};
 
-headwater_env::counters! {
+headwater_node_env::counters! {
     /// Authentication counters of a node. Field names are metric names.
     Counters, CounterSnapshot {
         /// Credentials that were verified because they were not cached.

@@ -4,7 +4,7 @@
 //! debt, and its requests are rejected until the debt is paid, except for renewals and closes without data.
 
 use crate::grant::Holder;
-use headwater_metadata::access::RateLimits;
+use headwater_node_metadata::access::RateLimits;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;

@@ -1,7 +1,7 @@
 //! Logs refused requests at a bounded rate. See `docs/design/access.md`.
 
 use crate::identity::Identity;
-use headwater_env::{LogBudget, LogLimit};
+use headwater_node_env::{LogBudget, LogLimit};
 use http::Method;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;

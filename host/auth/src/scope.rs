@@ -1,6 +1,6 @@
 //! What a credential permits. Pure.
 
-use headwater_metadata::{canonical_name, has_dot_segment};
+use headwater_node_metadata::{canonical_name, has_dot_segment};
 use headwater_node_protocol::name::{self, BadName};
 use serde::Serialize;
 use std::fmt;

@@ -9,7 +9,7 @@ use crate::grant::Holder;
 use aws_lc_rs::hmac::{self, HMAC_SHA256};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use headwater_metadata::access::{TokenId, UrlKey};
+use headwater_node_metadata::access::{TokenId, UrlKey};
 use std::time::Duration;
 
 /// The longest validity of a signature.

@@ -3,9 +3,9 @@
 use crate::scope::{Prefix, Scope};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use headwater_env::Env;
-use headwater_metadata::access::{RateLimits, Token, TokenId};
-use headwater_metadata::sha256;
+use headwater_node_env::Env;
+use headwater_node_metadata::access::{RateLimits, Token, TokenId};
+use headwater_node_metadata::sha256;
 
 /// Distinguishes stored tokens from JWTs, and lets secret scanners find them.
 pub(crate) const MARKER: &str = "hwt_";

@@ -6,7 +6,7 @@ use crate::stream::connect::connect;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use headwater_client::Client;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use headwater_node_server::config::ConfigError;
 use headwater_node_server::secret::Variables;
 

@@ -2,7 +2,7 @@
 
 use crate::{Cli, dispatch, fail, parse, usage_exit};
 use clap::CommandFactory;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use std::cell::RefCell;
 use std::ffi::OsString;
 use std::process::ExitCode;

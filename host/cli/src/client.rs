@@ -11,7 +11,7 @@ use headwater_client::internal::{
     Connector, ErrorBody, Proxies, Roots, Token, Transport, explain_foreign, is_gateway_error, is_loopback,
     node_url, parse_url,
 };
-use headwater_env::Env;
+use headwater_node_env::Env;
 use headwater_node_protocol::public_admin;
 use headwater_node_server::secret::admin_token_file;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};

@@ -1,7 +1,7 @@
 //! Asks before a command destroys data.
 
 use anyhow::{Result, ensure};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use std::io::{IsTerminal, Write, stderr, stdin};
 
 /// Fails unless the user agrees on a terminal. `operation` names what is cancelled otherwise.

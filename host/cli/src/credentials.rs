@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 use clap::Args;
 use headwater_client::internal::{Roots, Token, bearer};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use headwater_node_server::input::read_text;
 use headwater_node_server::secret;
 use http::HeaderValue;

@@ -2,7 +2,7 @@
 
 use crate::output::format::sanitize;
 use anyhow::{Error, Result, anyhow};
-use headwater_node_recovery::{Restore, RestoreBlocked};
+use headwater_node_restore::{Restore, RestoreBlocked};
 
 /// Where the manual has the steps.
 pub const RESTORE_STEPS: &str = "docs/kubernetes.md#restore";

@@ -50,8 +50,8 @@ use self::recovery::{backup, restore, verify};
 use self::tenants::{defaults, erasure, purge, quota, usage};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use futures_util::FutureExt;
-use headwater_env::Env;
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
+use headwater_node_env::Env;
 use rustix::fs::Mode;
 use std::ffi::OsString;
 use std::io::Write;
@@ -90,7 +90,7 @@ enum Command {
         /// Also rehearse the active policy, and report an error if the loss of any node would leave a stream without
         /// one or take the quorum. With `zone`, the same goes for any zone.
         #[arg(long, value_name = "node|zone")]
-        survive: Option<headwater_node_api::outages::Survive>,
+        survive: Option<headwater_node_admin_api::outages::Survive>,
         #[command(flatten)]
         admin: client::AdminFlags,
     },
@@ -132,7 +132,7 @@ enum Command {
 
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
-    if let Some(compiled) = headwater_policy::compiler() {
+    if let Some(compiled) = headwater_node_policy::compiler() {
         return compiled;
     }
 
@@ -196,7 +196,7 @@ pub fn main() -> ExitCode {
     let exit = runtime.block_on(run(cli.command));
     // A thread stuck in disk I/O must not prevent exit.
     runtime.shutdown_background();
-    headwater_env::stderr::flush();
+    headwater_node_env::stderr::flush();
     exit
 }
 

@@ -32,7 +32,7 @@ struct LogWriter;
 
 impl Write for LogWriter {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        headwater_env::stderr::write(event);
+        headwater_node_env::stderr::write(event);
         Ok(event.len())
     }
 

@@ -1,6 +1,6 @@
 //! Manages the memory that belongs to the whole process: the allocator's free pages and the policy compiler.
 
-use headwater_env::Env;
+use headwater_node_env::Env;
 use headwater_node_server::used_memory;
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -32,10 +32,10 @@ pub fn release_thread_heap() {
 pub fn manage(env: &Env, limit: Option<u64>) {
     if let Some(limit) = limit {
         // The compiler is a child process, so it counts against the same control group.
-        headwater_policy::limit_compiler_memory(limit / 2);
-        headwater_env::task::after_blocking(release_thread_heap);
+        headwater_node_policy::limit_compiler_memory(limit / 2);
+        headwater_node_env::task::after_blocking(release_thread_heap);
     }
-    headwater_env::task::spawn_critical("allocator", release_free_pages(env.clone(), limit));
+    headwater_node_env::task::spawn_critical("allocator", release_free_pages(env.clone(), limit));
 }
 
 async fn release_free_pages(env: Env, limit: Option<u64>) {

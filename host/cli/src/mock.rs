@@ -2,8 +2,8 @@
 
 use crate::client::AdminClient;
 use headwater_client::internal::Roots;
-use headwater_env::sim::World;
-use headwater_env::{Connection, Env, Listener};
+use headwater_node_env::sim::World;
+use headwater_node_env::{Connection, Env, Listener};
 use serde_json::Value;
 use std::net::SocketAddr;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

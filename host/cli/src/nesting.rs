@@ -4,9 +4,9 @@
 //! Stores are recognized by their cluster id, because one bucket can have many names and endpoints.
 
 use anyhow::{Error, Result, anyhow, bail};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use headwater_node_server::config::ConfigError;
-use headwater_store::{Store, layout};
+use headwater_node_store::{Store, layout};
 use object_store::path::Path as Key;
 use std::path::{Path, PathBuf};
 use url::Url;

@@ -1,9 +1,9 @@
 //! Keeps the credentials in arguments and variables out of help texts and diagnostics.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use headwater_node_server::secret;
-use headwater_store::{StoreError, redact};
+use headwater_node_store::{StoreError, redact};
 use std::error::Error;
 use std::path::Path;
 use std::sync::LazyLock;

@@ -1,7 +1,7 @@
 //! Shutdown triggers for long-running commands.
 
 use futures_util::{Stream, StreamExt, stream};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use std::io::IsTerminal;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
@@ -40,7 +40,7 @@ pub fn handle_signals(log: fn(&str)) -> impl Future<Output = ()> {
             }
             let now = clock.monotonic();
             if matches!(effect, Effect::Stop) && now > *first_stop.get_or_insert(now) + DUPLICATE_WINDOW {
-                headwater_env::stderr::exit_with(130, "second signal received, exiting immediately");
+                headwater_node_env::stderr::exit_with(130, "second signal received, exiting immediately");
             }
             if !stop.is_cancelled() {
                 log(&format!("received {name}, shutting down"));

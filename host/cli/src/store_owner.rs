@@ -5,8 +5,8 @@
 
 use crate::nesting::directory_of;
 use crate::output::format::sanitize;
-use headwater_node_api::values::shell_word;
-use headwater_store::layout;
+use headwater_node_admin_api::values::shell_word;
+use headwater_node_store::layout;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use url::Url;
@@ -56,7 +56,7 @@ fn describe(directory: &Path, owner: u32, user: u32) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_env::Env;
+    use headwater_node_env::Env;
 
     #[test]
     fn only_another_user_of_a_used_store_is_warned() {

@@ -5,11 +5,11 @@ use crate::output::format::{cell, sanitize};
 use crate::output::{out, print_json, print_table};
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use headwater_env::Env;
-use headwater_metadata::access::TokenId;
-use headwater_node_api::Exit;
-use headwater_node_api::tokens::{Revocation, Token, TokenList, TokenRequest};
-use headwater_node_api::values::size;
+use headwater_node_admin_api::Exit;
+use headwater_node_admin_api::tokens::{Revocation, Token, TokenList, TokenRequest};
+use headwater_node_admin_api::values::size;
+use headwater_node_env::Env;
+use headwater_node_metadata::access::TokenId;
 use headwater_node_server::config::ConfigError;
 
 const PATH: &str = "/admin/tokens";

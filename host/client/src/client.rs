@@ -11,7 +11,7 @@ use crate::session::{RetryObserver, Session};
 use crate::token::{Token, bearer};
 use crate::transport::Transport;
 use crate::{Batch, Error, ListOptions, Page, Result, Stream, UsagePage, list, usage};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

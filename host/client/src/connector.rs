@@ -6,7 +6,7 @@ use crate::proxy::{self, Proxies};
 use crate::roots::Roots;
 use crate::verifier::explain_tls;
 use crate::{Error, ErrorKind, Result};
-use headwater_env::{BoxFuture, Env};
+use headwater_node_env::{BoxFuture, Env};
 use http::Uri;
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::client::proxy::matcher::Intercept;
@@ -80,7 +80,7 @@ impl Connector {
                 None => self.env.net.connect(&address).await?,
             };
             let is_proxied = proxy.is_some() && tls.is_none();
-            let connection: Box<dyn headwater_env::Connection> = match tls {
+            let connection: Box<dyn headwater_node_env::Connection> = match tls {
                 Some((connector, name)) => Box::new(connector.connect(name, tcp).await?),
                 None => tcp,
             };
@@ -128,7 +128,7 @@ impl Service<Uri> for Connector {
 
 /// Implements hyper-util's [`Connection`] for an [`Env`] connection.
 pub struct Socket {
-    connection: Box<dyn headwater_env::Connection>,
+    connection: Box<dyn headwater_node_env::Connection>,
     /// Whether a proxy reads the requests.
     is_proxied: bool,
     progress: Progress,

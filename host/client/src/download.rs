@@ -6,7 +6,7 @@ use crate::request::Request;
 use crate::response::read_piece;
 use crate::{CloseReason, Result, Stream};
 use bytes::Bytes;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use http::Method;
 use hyper::body::Incoming;
 

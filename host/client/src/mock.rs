@@ -1,8 +1,8 @@
 //! Scripted HTTP servers on the simulated network.
 
 use crate::{Builder, Client, Stream};
-use headwater_env::sim::World;
-use headwater_env::{Env, Listener};
+use headwater_node_env::sim::World;
+use headwater_node_env::{Env, Listener};
 use parking_lot::Mutex;
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Tells a slow upload from a server that has stopped, by what the connection still takes.
 
-use headwater_env::Clock;
+use headwater_node_env::Clock;
 use http::Extensions;
 use hyper_util::client::legacy::connect::CaptureConnection;
 use parking_lot::Mutex;

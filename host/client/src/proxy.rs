@@ -5,7 +5,7 @@
 
 use crate::address::parse_url;
 use crate::redirect::is_loopback;
-use headwater_env::{Connection, Env};
+use headwater_node_env::{Connection, Env};
 use http::Uri;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use std::io;

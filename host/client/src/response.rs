@@ -5,7 +5,7 @@ use crate::protocol::{CLOSE_REASON, CLOSED, EARLIEST, NEXT_OFFSET, NO_QUORUM, PR
 use crate::transport::interrupted;
 use crate::{CloseReason, Error, ErrorKind, Result};
 use bytes::Bytes;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use http::{HeaderMap, HeaderName, StatusCode, header};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;

@@ -9,7 +9,7 @@ use crate::retry::is_retryable;
 use crate::token::Token;
 use crate::transport::Transport;
 use crate::{Error, ErrorKind, Result};
-use headwater_env::{Backoff, BoxFuture, Env};
+use headwater_node_env::{Backoff, BoxFuture, Env};
 use http::{HeaderValue, StatusCode};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Bearer tokens, and their renewal.
 
 use crate::{Error, ErrorKind, Result};
-use headwater_env::{BoxFuture, Env};
+use headwater_node_env::{BoxFuture, Env};
 use http::HeaderValue;
 use parking_lot::RwLock;
 use std::fmt::Display;

@@ -7,7 +7,7 @@ use crate::connector::Connector;
 use crate::progress::{LastWrite, last_write};
 use crate::{Error, ErrorKind, Result};
 use bytes::Bytes;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use http::uri::Scheme;
 use http::{Method, Request, Response, Uri, header};
 use http_body_util::Full;

@@ -1,6 +1,6 @@
 //! The transfers of drains and rebalances, and the streams that a drain has yet to move. Pure.
 
-use headwater_metadata::{NodeId, Stream, StreamEpoch, StreamId, View};
+use headwater_node_metadata::{NodeId, Stream, StreamEpoch, StreamId, View};
 use std::sync::Arc;
 
 /// A planned transfer.

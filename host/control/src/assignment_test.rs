@@ -3,9 +3,9 @@
 use super::*;
 use crate::planner::tests::activate_default;
 use crate::planner::{self, Options};
-use headwater_metadata::decision::{PlaceRequest, Verdict};
-use headwater_metadata::testing::*;
-use headwater_metadata::{
+use headwater_node_metadata::decision::{PlaceRequest, Verdict};
+use headwater_node_metadata::testing::*;
+use headwater_node_metadata::{
     Candidate, Command, Digest, NativePlacement, Needs, Outcome, Placement, Position, StreamEpoch,
     least_ratio,
 };
@@ -31,7 +31,7 @@ impl<F: Fn(&[Candidate]) -> Verdict + Send + Sync> Placement for Policy<F> {
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
         self.0(request.candidates)
     }
-    headwater_metadata::plain_placement!();
+    headwater_node_metadata::plain_placement!();
     fn engine(&self) -> Digest {
         Digest::BUILTIN
     }
@@ -81,8 +81,10 @@ fn with_policy(cluster: &mut Cluster) {
     };
     applied(cluster.propose(by, put));
     applied(
-        cluster
-            .propose(by, Command::ActivatePolicy { policy: headwater_metadata::sha256(b"p"), after: None }),
+        cluster.propose(
+            by,
+            Command::ActivatePolicy { policy: headwater_node_metadata::sha256(b"p"), after: None },
+        ),
     );
 }
 

@@ -2,9 +2,9 @@
 
 use crate::planner::{Next, Plan, Rebalancer};
 use crate::{Controller, rebalance};
-use headwater_metadata::View;
+use headwater_node_metadata::View;
 use headwater_node_peer::AutoReport;
-use headwater_policy::Purpose;
+use headwater_node_policy::Purpose;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::task::JoinSet;

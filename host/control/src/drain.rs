@@ -3,8 +3,8 @@
 use crate::evaluate::Topology;
 use crate::plan::MAX_CONCURRENT_TRANSFERS;
 use crate::{Controller, movement, planner};
-use headwater_metadata::{NodeId, Session, StreamId, View};
-use headwater_policy::Purpose;
+use headwater_node_metadata::{NodeId, Session, StreamId, View};
+use headwater_node_policy::Purpose;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! Calls the active policy outside the state machine.
 
 use crate::Controller;
-use headwater_metadata::version::V16;
-use headwater_metadata::{Placement, Session, View};
+use headwater_node_metadata::version::V16;
+use headwater_node_metadata::{Placement, Session, View};
 use headwater_node_peer::ClusterTraffic;
-use headwater_policy::{LivePlanner, Planner, Purpose};
+use headwater_node_policy::{LivePlanner, Planner, Purpose};
 use std::sync::Arc;
 
 /// Why the policy could not be called. This is neither a permission nor a refusal.

@@ -7,10 +7,10 @@ use super::plan::{Action, Facts, plan};
 use super::{auto_rebalance, drain, gc, prune, recheck, recovery, report, rollback, shadow, violations};
 use crate::Controller;
 use futures_util::FutureExt;
-use headwater_env::task::critical;
-use headwater_env::{BoxFuture, count};
-use headwater_metadata::decision::PlacementCause;
-use headwater_metadata::{Command, Effective, Outcome, Ownership, Session, StreamId, View};
+use headwater_node_env::task::critical;
+use headwater_node_env::{BoxFuture, count};
+use headwater_node_metadata::decision::PlacementCause;
+use headwater_node_metadata::{Command, Effective, Outcome, Ownership, Session, StreamId, View};
 use headwater_node_stream::{Streams, TransferOutcome};
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
@@ -203,7 +203,7 @@ async fn perform(controller: &Arc<Controller>, streams: &Streams, action: Action
 }
 
 async fn hand_over(controller: &Controller, streams: &Streams, stream: StreamId) -> bool {
-    headwater_env::fail_point!("transfer.pending");
+    headwater_node_env::fail_point!("transfer.pending");
     let mut handing = pin!(streams.hand_over(stream));
     let handed = match controller.env.timeout(SLOW_TRANSFER, handing.as_mut()).await {
         Some(handed) => handed,

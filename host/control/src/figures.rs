@@ -1,7 +1,7 @@
 //! Measures a placement, for previews and simulations. Pure.
 
-use headwater_metadata::{NodeId, StreamId, View};
-use headwater_node_api::preview::Figures;
+use headwater_node_admin_api::preview::Figures;
+use headwater_node_metadata::{NodeId, StreamId, View};
 use headwater_node_peer::{ClusterTraffic, forwarded_appends};
 use std::collections::BTreeMap;
 
@@ -49,8 +49,8 @@ fn imbalance(view: &View, loads: &BTreeMap<NodeId, f64>) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_metadata::decision::{Rates, Traffic};
-    use headwater_metadata::testing::{drain, session, slots, three};
+    use headwater_node_metadata::decision::{Rates, Traffic};
+    use headwater_node_metadata::testing::{drain, session, slots, three};
 
     #[test]
     fn imbalance_is_by_load_per_slot_or_else_by_streams() {

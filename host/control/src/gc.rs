@@ -4,11 +4,11 @@
 //! another command forgets it. Only the leader collects, but concurrent collectors are safe.
 
 use crate::Controller;
-use headwater_env::Outage;
-use headwater_metadata::{Command, ObjectKey, StreamId, View};
+use headwater_node_env::Outage;
+use headwater_node_metadata::{Command, ObjectKey, StreamId, View};
+use headwater_node_store::collect as store;
 use headwater_node_stream::Streams;
 use headwater_node_stream::relocate::LostObjects;
-use headwater_store::collect as store;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

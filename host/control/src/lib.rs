@@ -5,13 +5,12 @@
 //! - `plan`, `planner`, `assignment`: pure decisions
 //! - `execute`, `recovery`, `drain`, `rebalance`, `auto_rebalance`: run planned actions and transfers
 //! - `evaluate`, `recheck`, `violations`: call the policy, revisit its decisions and find misplaced streams
-//! - `preview`, `simulation`, `figures`: try a policy that is not active, and measure the result
+//! - `preview`, `figures`: try a policy that is not active, and measure the result
 //! - `movement`: transfer proposals, progress and counters
 //! - `gc`, `orphans`, `pins`, `maintenance`: garbage collection, backup pins, expiry and retention
 //! - `erasure`: removes deleted data from the stores by a deadline
 //! - `prune`: drops recovered sessions from the metadata
 //! - `store_monitor`, `report`: store health and load reports
-//! - `rehearsal`: finds what a policy would break, before it is activated
 //! - `routes`: combines the nodes' routing decisions
 //! - `rollback`, `shadow`: automatic policy rollback and shadow evaluation
 
@@ -34,12 +33,10 @@ mod prune;
 pub mod rebalance;
 mod recheck;
 mod recovery;
-pub mod rehearsal;
 mod report;
 mod rollback;
 pub mod routes;
 mod shadow;
-pub mod simulation;
 mod store_monitor;
 mod violations;
 
@@ -54,13 +51,13 @@ pub use rebalance::Rebalance;
 pub use report::{first as report_first, memory, used_memory};
 pub use store_monitor::watch_store;
 
-use headwater_env::Env;
-use headwater_metadata::LockIdentity;
+use headwater_node_env::Env;
+use headwater_node_metadata::LockIdentity;
 use headwater_node_peer::PeerClient;
+use headwater_node_policy::Policies;
+use headwater_node_raft::Metadata;
+use headwater_node_store::Stores;
 use headwater_node_stream::Deleter;
-use headwater_policy::Policies;
-use headwater_raft::Metadata;
-use headwater_store::Stores;
 use std::sync::Arc;
 
 /// The dependencies of the control loops.

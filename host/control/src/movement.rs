@@ -4,8 +4,8 @@ use crate::Controller;
 use crate::assignment::{self, Remaining};
 use crate::drain::Refusals;
 use crate::planner::Step;
-use headwater_env::count;
-use headwater_metadata::{Command, NodeId, Outcome, StreamId, View};
+use headwater_node_env::count;
+use headwater_node_metadata::{Command, NodeId, Outcome, StreamId, View};
 use headwater_node_peer::BalanceReport;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-headwater_env::counters! {
+headwater_node_env::counters! {
     /// Transfer counters of one process.
     Counters, CounterSnapshot {
         /// Stream transfers that this node started.
@@ -74,7 +74,7 @@ impl Movement {
     /// Updates the tracked drains and transfers from a view.
     pub fn look(&self, view: &View) {
         let mut drain_start = self.drain_start.lock();
-        drain_start.retain(|node, _| view.node(*node).is_some_and(headwater_metadata::Node::empties));
+        drain_start.retain(|node, _| view.node(*node).is_some_and(headwater_node_metadata::Node::empties));
         for node in view.nodes().filter(|node| node.empties()) {
             drain_start.entry(node.id).or_insert_with(|| view.assigned(node.id).total());
         }
@@ -171,6 +171,6 @@ pub async fn cancel(controller: &Arc<Controller>, streams: Vec<StreamId>) -> usi
         });
     }
     let cancelled = proposals.join_all().await.into_iter().filter(|done| *done).count();
-    headwater_env::add(&controller.movement.counters.cancelled, cancelled as u64);
+    headwater_node_env::add(&controller.movement.counters.cancelled, cancelled as u64);
     cancelled
 }

@@ -4,8 +4,8 @@
 //! Finding them takes listings, which can be long. So this runs apart from the deletion of unlinked objects.
 
 use crate::Controller;
-use headwater_metadata::{Retired, Session, View, WalStore};
-use headwater_store::{Pinned, collect as store, recover};
+use headwater_node_metadata::{Retired, Session, View, WalStore};
+use headwater_node_store::{Pinned, collect as store, recover};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -165,7 +165,7 @@ async fn delete_separate_log(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_metadata::{Epoch, NodeId};
+    use headwater_node_metadata::{Epoch, NodeId};
 
     #[test]
     fn failing_session_blocks_no_other_cleanup() {

@@ -1,7 +1,7 @@
 //! Expires the pins of backups that have stopped renewing them.
 
 use crate::Controller;
-use headwater_metadata::{Command, Outcome, Pin, PinCommand};
+use headwater_node_metadata::{Command, Outcome, Pin, PinCommand};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //!
 //! An action is planned again until the view shows it done, so a failed attempt loses nothing.
 
-use headwater_metadata::{
+use headwater_node_metadata::{
     LockIdentity, Node, NodeId, Ownership, Retired, RetiredBy, Session, StreamId, View,
 };
 use std::collections::{BTreeMap, BTreeSet};

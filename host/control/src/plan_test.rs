@@ -1,8 +1,8 @@
 //! Tests of recovery scheduling and transfer planning.
 
 use super::*;
-use headwater_metadata::testing::*;
-use headwater_metadata::*;
+use headwater_node_metadata::testing::*;
+use headwater_node_metadata::*;
 
 fn plan_for(cluster: &Cluster, me: Session, held: &LockIdentity, known_for: Duration) -> Vec<Action> {
     let view = cluster.state.view();

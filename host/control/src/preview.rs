@@ -3,11 +3,11 @@
 use crate::Controller;
 use crate::planner::{self, Options, Plan};
 use crate::rebalance::{ONE_AT_A_TIME, PlanError};
-use headwater_metadata::decision::{Config, GroupRequest, Inputs, PlaceRequest, Settings, Verdict};
-use headwater_metadata::{Digest, Placement, PlacementObserver, StreamId, View};
-use headwater_node_api::preview::ForbiddenStream;
+use headwater_node_admin_api::preview::ForbiddenStream;
+use headwater_node_metadata::decision::{Config, GroupRequest, Inputs, PlaceRequest, Settings, Verdict};
+use headwater_node_metadata::{Digest, Placement, PlacementObserver, StreamId, View};
 use headwater_node_peer::ClusterTraffic;
-use headwater_policy::Planner;
+use headwater_node_policy::Planner;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -3,9 +3,9 @@
 
 use crate::Controller;
 use crate::orphans::delete_orphans;
-use headwater_metadata::version::V15;
-use headwater_metadata::{Command, NodeId, Session, View};
-use headwater_store::collect;
+use headwater_node_metadata::version::V15;
+use headwater_node_metadata::{Command, NodeId, Session, View};
+use headwater_node_store::collect;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

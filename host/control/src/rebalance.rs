@@ -7,8 +7,8 @@ use super::movement;
 use super::plan::MAX_CONCURRENT_TRANSFERS;
 use crate::planner::{self, Damping, Options, Plan, Step};
 use crate::{Controller, EvaluateError};
-use headwater_metadata::{NodeId, Ownership, StreamId, View};
-use headwater_policy::Purpose;
+use headwater_node_metadata::{NodeId, Ownership, StreamId, View};
+use headwater_node_policy::Purpose;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -138,7 +138,7 @@ pub fn start(controller: &Arc<Controller>, moves: Vec<Step>) -> bool {
 
 /// Proposes a transfer and waits for it to finish.
 pub(crate) async fn transfer(controller: &Controller, step: Step) -> Result<(), String> {
-    headwater_env::fail_point!("rebalance.move");
+    headwater_node_env::fail_point!("rebalance.move");
     movement::start_one(controller, &step).await?;
     let it = step.transfer;
     let began = controller.env.clock.monotonic();

@@ -5,9 +5,9 @@
 use crate::Controller;
 use crate::evaluate::Topology;
 use futures_util::future::join_all;
-use headwater_env::count;
-use headwater_metadata::decision::PlacementCause;
-use headwater_metadata::{Command, NodeId, Outcome, Ownership, StreamId};
+use headwater_node_env::count;
+use headwater_node_metadata::decision::PlacementCause;
+use headwater_node_metadata::{Command, NodeId, Outcome, Ownership, StreamId};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -3,11 +3,11 @@
 use crate::Controller;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use headwater_metadata::Session;
-use headwater_metadata::version::V17;
+use headwater_node_metadata::Session;
+use headwater_node_metadata::version::V17;
+use headwater_node_raft::Log;
+use headwater_node_store::look_for_seal;
 use headwater_node_stream::Streams;
-use headwater_raft::Log;
-use headwater_store::look_for_seal;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -4,7 +4,7 @@
 //! Only changes are reported, so an idle cluster writes nothing.
 
 use crate::Controller;
-use headwater_metadata::{Command, Load, NodeId, Reported};
+use headwater_node_metadata::{Command, Load, NodeId, Reported};
 use headwater_node_stream::Streams;
 use std::path::Path;
 use std::sync::Arc;
@@ -41,19 +41,19 @@ pub async fn run(controller: Arc<Controller>, streams: Streams, me: NodeId) {
 }
 
 /// Resident memory of this process in bytes, or 0 if unknown.
-pub fn memory(env: &headwater_env::Env) -> u64 {
+pub fn memory(env: &headwater_node_env::Env) -> u64 {
     process_status(env, &["VmRSS:"])
 }
 
 /// The memory that counts against `--memory-limit`. It excludes the pages of the executable, which the kernel can
 /// drop and read again.
-pub fn used_memory(env: &headwater_env::Env) -> u64 {
+pub fn used_memory(env: &headwater_node_env::Env) -> u64 {
     // Some sandboxes report only the total.
     process_status(env, &["RssAnon:", "VmRSS:"])
 }
 
 /// The first of these sizes that the kernel reports, in bytes.
-fn process_status(env: &headwater_env::Env, fields: &[&str]) -> u64 {
+fn process_status(env: &headwater_node_env::Env, fields: &[&str]) -> u64 {
     // `statm` counts pages, whose size varies. `status` is always in KiB.
     let status = env.disk.read(Path::new("/proc/self/status")).unwrap_or_default();
     let status = String::from_utf8_lossy(&status);
@@ -78,7 +78,7 @@ mod tests {
 
     #[tokio::test]
     async fn memory_does_not_depend_on_the_page_size() {
-        let env = headwater_env::sim::World::new(1).env("n1");
+        let env = headwater_node_env::sim::World::new(1).env("n1");
         assert_eq!(memory(&env), 0);
         // Ten pages of 64 KiB.
         let process = Path::new("/proc/self");

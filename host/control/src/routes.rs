@@ -1,10 +1,14 @@
 //! Combines the nodes' tables of request classes into one list of decisions. Blocks.
 
-use headwater_metadata::{NodeId, View};
-use headwater_node_api::routes::{PolicyRoutes, RouteAction, RouteDecision, UnmatchedRule, rough_duration};
+use headwater_node_admin_api::routes::{
+    PolicyRoutes, RouteAction, RouteDecision, UnmatchedRule, rough_duration,
+};
+use headwater_node_metadata::{NodeId, View};
 use headwater_node_peer::PerNode;
-use headwater_policy::rules::RouteCoverage;
-use headwater_policy::{Action, ClassDecision, ClassKey, ClassReport, Policies, RequestClass, RouteVerdict};
+use headwater_node_policy::rules::RouteCoverage;
+use headwater_node_policy::{
+    Action, ClassDecision, ClassKey, ClassReport, Policies, RequestClass, RouteVerdict,
+};
 use std::cmp::Reverse;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,10 +4,10 @@
 
 use crate::Controller;
 use futures_util::future::join_all;
-use headwater_metadata::WalSeq;
+use headwater_node_metadata::WalSeq;
+use headwater_node_raft::{STORE_FAILS, StoreHealth, StoreSample, report_store, wants_store_samples};
+use headwater_node_store::{time_write, wal_started};
 use headwater_node_stream::Streams;
-use headwater_raft::{STORE_FAILS, StoreHealth, StoreSample, report_store, wants_store_samples};
-use headwater_store::{time_write, wal_started};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;

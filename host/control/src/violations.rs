@@ -1,7 +1,7 @@
 //! The leader finds open streams on nodes that the policy forbids.
 
 use crate::{Controller, EvaluateError};
-use headwater_metadata::{NodeId, StreamId, View};
+use headwater_node_metadata::{NodeId, StreamId, View};
 use headwater_node_peer::StreamSample;
 use std::collections::BTreeMap;
 use std::sync::Arc;

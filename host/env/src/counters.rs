@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Defines a struct of atomic counters and a struct for a snapshot of their values:
 ///
 /// ```
-/// headwater_env::counters! {
+/// headwater_node_env::counters! {
 ///     /// What a mill does.
 ///     Mill, MillSnapshot {
 ///         /// Turns of the wheel.
@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 ///     }
 /// }
 /// let mill = Mill::default();
-/// headwater_env::count(&mill.turns);
+/// headwater_node_env::count(&mill.turns);
 /// assert_eq!(mill.snapshot().all(), [("turns", 1)]);
 /// ```
 ///

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-headwater_env::counters! {
+headwater_node_env::counters! {
     /// Counters of the frontend.
     Counters, CounterSnapshot {
         /// Open client connections.

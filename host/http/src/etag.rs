@@ -1,6 +1,6 @@
 //! Entity tags of reads and appends, and the conditions on them. Pure.
 
-use headwater_metadata::{Position, StreamId};
+use headwater_node_metadata::{Position, StreamId};
 use headwater_node_protocol::fields;
 use headwater_node_protocol::offset::{self, Lineage, Offset};
 use headwater_node_stream::{NOWHERE, Read};

@@ -1,7 +1,7 @@
 //! Measures each request: its latency by operation and handling, and its span if traces are on.
 
 use crate::request::StreamRequest;
-use headwater_env::{Env, Histogram, HistogramSnapshot};
+use headwater_node_env::{Env, Histogram, HistogramSnapshot};
 use headwater_node_protocol::query::Live;
 use headwater_node_traces::{RequestSpan, Tracer};
 use http::{HeaderValue, StatusCode, request};
@@ -30,7 +30,7 @@ impl RequestKind {
     };
 
     pub fn of(request: &StreamRequest) -> RequestKind {
-        use headwater_policy::Operation;
+        use headwater_node_policy::Operation;
         match request.operation {
             Operation::Create => RequestKind::Create,
             Operation::Append => RequestKind::Append,

@@ -4,7 +4,7 @@
 
 use crate::body::Body;
 use bytes::Bytes;
-use headwater_env::boxed;
+use headwater_node_env::boxed;
 use headwater_node_protocol::headers::names;
 use headwater_node_protocol::hex;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};

@@ -1,6 +1,6 @@
 //! Resolves a stream name in a metadata view.
 
-use headwater_metadata::{Stream, StreamId, View};
+use headwater_node_metadata::{Stream, StreamId, View};
 use headwater_node_protocol::offset::Lineage;
 use std::sync::Arc;
 

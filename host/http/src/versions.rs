@@ -2,7 +2,7 @@
 
 use crate::error::{Problem, RETRY_AFTER};
 use crate::shared::Shared;
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use http::StatusCode;
 use std::time::Duration;
 

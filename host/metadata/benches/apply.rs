@@ -1,11 +1,11 @@
 //! Measures the cost of applying each kind of command to a state with 20,000 streams on three nodes. As on a
 //! node, a view of the state is taken before each entry.
 //!
-//! `cargo bench -p headwater-metadata --bench apply`
+//! `cargo bench -p headwater-node-metadata --bench apply`
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
-use headwater_metadata::*;
+use headwater_node_metadata::*;
 use std::collections::BTreeMap;
 
 const STREAMS: u64 = 20_000;

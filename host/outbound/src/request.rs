@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
-use headwater_env::{BoxFuture, Connection, Env};
+use headwater_node_env::{BoxFuture, Connection, Env};
 use http::{HeaderValue, Request, Response, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;

@@ -2,7 +2,7 @@
 
 use headwater_client::ErrorKind;
 use headwater_client::internal::{explain_tls, system_config};
-use headwater_env::{Connection, Env};
+use headwater_node_env::{Connection, Env};
 use std::io;
 use std::sync::Arc;
 use tokio::sync::OnceCell;

@@ -1,6 +1,6 @@
 //! The leader's findings about policy violations and automatic rebalancing.
 
-use headwater_metadata::StreamId;
+use headwater_node_metadata::StreamId;
 use serde::{Deserialize, Serialize};
 
 const MAX_EXAMPLES: usize = 20;

@@ -8,15 +8,15 @@ use crate::{
     PeerService, Peers, TrafficCounters, WakeError,
 };
 use futures_util::future::join_all;
-use headwater_env::{BoxFuture, Env};
-use headwater_metadata::version::{V16, V18};
-use headwater_metadata::{
+use headwater_node_env::{BoxFuture, Env};
+use headwater_node_metadata::version::{V16, V18};
+use headwater_node_metadata::{
     CloseReason, Digest, Interest, NodeId, Position, Session, StreamId, SubscriptionId, Tails,
 };
+use headwater_node_policy::{ClassFilter, ClassReport, Failure, Findings, ShadowVerdict};
+use headwater_node_raft::Metadata;
 use headwater_node_stream::StreamLoad;
 use headwater_node_transport::{PeerError, rpc_method};
-use headwater_policy::{ClassFilter, ClassReport, Failure, Findings, ShadowVerdict};
-use headwater_raft::Metadata;
 use http::{Request, Response, StatusCode};
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,7 @@
 //! The newest bytes of a stream, for operators.
 
 use futures_util::StreamExt;
-use headwater_metadata::{NodeId, Position, StreamId};
+use headwater_node_metadata::{NodeId, Position, StreamId};
 use headwater_node_stream::{ReadFrom, StreamError, Streams};
 use serde::{Deserialize, Serialize};
 

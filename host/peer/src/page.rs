@@ -1,7 +1,7 @@
 //! A page of a stream's messages with their positions, for operators.
 
 use futures_util::TryStreamExt;
-use headwater_metadata::{NodeId, Position, StreamId};
+use headwater_node_metadata::{NodeId, Position, StreamId};
 use headwater_node_protocol::last_messages::Unit;
 use headwater_node_protocol::messages::Boundaries;
 use headwater_node_stream::{HistoryError, Read, Selection, StreamError, Streams};

@@ -1,9 +1,9 @@
 //! Sends requests to nodes by id, behind a trait so that tests can replace the network.
 
-use headwater_env::BoxFuture;
-use headwater_metadata::NodeId;
+use headwater_node_env::BoxFuture;
+use headwater_node_metadata::NodeId;
+use headwater_node_raft::Metadata;
 use headwater_node_transport::{Body, Peer, PeerError, Transport};
-use headwater_raft::Metadata;
 use http::{Request, Response};
 use http_body_util::BodyExt;
 

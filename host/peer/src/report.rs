@@ -1,6 +1,6 @@
 //! A node's report on its own health and traffic.
 
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// The response of [`PeerService::report`](crate::PeerService::report).
@@ -40,7 +40,7 @@ pub struct TrafficCounters {
     pub appends: u64,
     /// Bytes of those appends.
     pub appended_bytes: u64,
-    /// Append requests by the buckets of `headwater_env::Histogram`.
+    /// Append requests by the buckets of `headwater_node_env::Histogram`.
     pub append_latency: Vec<u64>,
 }
 

@@ -4,7 +4,7 @@
 
 use crate::ForwardBody;
 use bytes::{Bytes, BytesMut};
-use headwater_metadata::StreamId;
+use headwater_node_metadata::StreamId;
 use headwater_node_transport::full;
 use http::{Response, StatusCode};
 use http_body_util::BodyExt;

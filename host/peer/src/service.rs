@@ -7,11 +7,13 @@ use crate::{
     WakeError, Watermarks,
 };
 use bytes::Bytes;
-use headwater_env::BoxFuture;
-use headwater_metadata::{CloseReason, Digest, Interest, Position, Session, StreamId, SubscriptionId, Tails};
+use headwater_node_env::BoxFuture;
+use headwater_node_metadata::{
+    CloseReason, Digest, Interest, Position, Session, StreamId, SubscriptionId, Tails,
+};
+use headwater_node_policy::{ClassFilter, ClassReport, Failure, Findings, ShadowVerdict};
 use headwater_node_stream::{Flow, FlowKey, StreamLoad};
 use headwater_node_transport::{Service, Transport};
-use headwater_policy::{ClassFilter, ClassReport, Failure, Findings, ShadowVerdict};
 use http::{Request, Response, StatusCode};
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,9 +2,9 @@
 
 use crate::rpc::{self, Rpc};
 use crate::{RpcError, client, peers};
-use headwater_metadata::Session;
+use headwater_node_metadata::Session;
+use headwater_node_raft::Member;
 use headwater_node_transport::{PeerError, Transport};
-use headwater_raft::Member;
 use serde::{Deserialize, Serialize};
 
 /// The result of comparing two nodes' stores.

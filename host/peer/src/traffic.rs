@@ -1,8 +1,8 @@
 //! Combines the flows of all nodes into the traffic of each stream. Pure. See `docs/design/traffic.md`.
 
 use crate::PerNode;
-use headwater_metadata::decision::{Rates, Traffic};
-use headwater_metadata::{Effective, NodeId, Stream, StreamId, View};
+use headwater_node_metadata::decision::{Rates, Traffic};
+use headwater_node_metadata::{Effective, NodeId, Stream, StreamId, View};
 use headwater_node_stream::{Flow, FlowKey};
 use std::collections::{BTreeMap, BTreeSet};
 

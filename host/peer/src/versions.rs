@@ -3,7 +3,7 @@
 use crate::PeerClient;
 use crate::rpc::Rpc;
 use futures_util::future::join_all;
-use headwater_metadata::{NodeId, Session};
+use headwater_node_metadata::{NodeId, Session};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;

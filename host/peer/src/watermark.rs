@@ -5,8 +5,8 @@
 //! This costs nothing while the metadata does not change.
 
 use crate::Peers;
-use headwater_env::Env;
-use headwater_metadata::NodeId;
+use headwater_node_env::Env;
+use headwater_node_metadata::NodeId;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,12 +1,12 @@
-//! Compares the cost of a decision in a component and in native code. `cargo bench -p headwater-policy`.
+//! Compares the cost of a decision in a component and in native code. `cargo bench -p headwater-node-policy`.
 
 use bytes::Bytes;
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
 use headwater_guest_build::hostile::{Deed, Entry, When, component, hostile, module, world};
-use headwater_metadata::decision::Settings;
-use headwater_metadata::testing::first_use;
-use headwater_metadata::{Candidate, NodeId, StreamId, Subject};
-use headwater_policy::{
+use headwater_node_metadata::decision::Settings;
+use headwater_node_metadata::testing::first_use;
+use headwater_node_metadata::{Candidate, NodeId, StreamId, Subject};
+use headwater_node_policy::{
     Operation, Options, Ownership, Policies, RouteRequest, builtin, digest_of, native_route,
 };
 use headwater_policy_sdk as sdk;

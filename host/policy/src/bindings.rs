@@ -2,8 +2,8 @@
 
 use crate::placement::PlaceInput;
 use crate::routing::{Decision, Operation, Ownership};
-use headwater_metadata::decision::Trigger;
-use headwater_metadata::{NodeId, Subject};
+use headwater_node_metadata::decision::Trigger;
+use headwater_node_metadata::{NodeId, Subject};
 use v2::routing as wit_routing;
 
 /// The WIT package of policies.
@@ -27,7 +27,7 @@ macro_rules! bindings {
                 from.iter().map(|(key, value)| placement::Label { key: key.clone(), value: value.clone() }).collect()
             }
 
-            pub(crate) fn candidate(from: &headwater_metadata::Candidate) -> placement::Candidate {
+            pub(crate) fn candidate(from: &headwater_node_metadata::Candidate) -> placement::Candidate {
                 placement::Candidate {
                     id: from.id.0,
                     slots: from.slots,
@@ -44,7 +44,7 @@ macro_rules! bindings {
             }
 
             pub(crate) fn description(from: about::Description) -> crate::Description {
-                let needs = headwater_metadata::Needs {
+                let needs = headwater_node_metadata::Needs {
                     labels: from.needs.contains(about::Needs::LABELS),
                     load: from.needs.contains(about::Needs::LOAD),
                 };

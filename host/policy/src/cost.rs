@@ -7,9 +7,9 @@ use crate::placement::{self, PlaceInput};
 use crate::program::Program;
 use crate::time_budget::Timing;
 use crate::validation;
-use headwater_env::Clock;
-use headwater_metadata::Needs;
-use headwater_metadata::decision::Trigger;
+use headwater_node_env::Clock;
+use headwater_node_metadata::Needs;
+use headwater_node_metadata::decision::Trigger;
 use std::time::Duration;
 
 /// The median of this many placements is not affected by a cold start.

@@ -1,6 +1,6 @@
 //! Node-local policy counters. They are never replicated.
 
-use headwater_env::Histogram;
+use headwater_node_env::Histogram;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 const CAUSES: usize = 9;

@@ -7,8 +7,8 @@
 use crate::history::PlacementRecord;
 use crate::policies::Policies;
 use crate::scenario::export_decision;
-use headwater_metadata::decision::{Config, Context, Event, PlaceRequest, Trigger, Verdict};
-use headwater_metadata::{
+use headwater_node_metadata::decision::{Config, Context, Event, PlaceRequest, Trigger, Verdict};
+use headwater_node_metadata::{
     Candidate, Chosen, Digest, Needs, NodeId, Ownership, State, Stream, StreamId, Subject, canonical_name,
 };
 use parking_lot::Mutex;

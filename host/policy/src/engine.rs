@@ -7,7 +7,7 @@
 use crate::code;
 use crate::counters::Cause;
 use crate::fuel::Allowance;
-use headwater_metadata::Digest;
+use headwater_node_metadata::Digest;
 use rustix::io::Errno;
 use sha2::{Digest as _, Sha256};
 use std::fs::File;
@@ -52,7 +52,7 @@ pub struct Limits {
 
 impl Limits {
     /// The production limits: ten times what the shipped policies need, because fuel bounds time only roughly
-    /// (`cargo bench -p headwater-policy -- worst`). A component may declare a multiple of the fuel.
+    /// (`cargo bench -p headwater-node-policy -- worst`). A component may declare a multiple of the fuel.
     pub const STANDARD: Limits = Limits {
         place_fuel: 500_000,
         place_fuel_per_candidate: 50_000,

@@ -1,6 +1,6 @@
 //! Recent failed calls on this node, with the input that reproduces them. Bounded and not replicated.
 
-use headwater_metadata::Digest;
+use headwater_node_metadata::Digest;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;

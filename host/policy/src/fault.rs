@@ -2,7 +2,7 @@
 
 use crate::counters::Cause;
 use crate::engine::{Guest, cause_of, is_host_error};
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use std::sync::Arc;
 use wasmtime::{Store, Trap};
 

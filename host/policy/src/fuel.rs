@@ -3,7 +3,7 @@
 //! The budget is a custom section of the component, so the digest covers it and every node reads the same one.
 
 use crate::check::CheckError;
-use headwater_metadata::decision::OUT_OF_FUEL;
+use headwater_node_metadata::decision::OUT_OF_FUEL;
 use std::fmt;
 use std::str::FromStr;
 use wasmparser::{BinaryReader, BinaryReaderError};
@@ -148,7 +148,7 @@ mod tests {
         let allowance = Allowance { call: "set-context", fuel: 800_000_000, budget: Some(FuelBudget(16)) };
         let reason = format!("the policy failed: {}", allowance.exceeded());
         assert!(reason.contains("[package.metadata.headwater]"), "{reason}");
-        assert!(reason.len() <= headwater_metadata::decision::MAX_REASON, "{reason}");
+        assert!(reason.len() <= headwater_node_metadata::decision::MAX_REASON, "{reason}");
         assert_eq!(
             allowance.exceeded_replicated(),
             "out of fuel: `set-context` needs more than 800000000; do less work in it or raise the budget with \
@@ -162,7 +162,7 @@ mod tests {
             assert!(text.parse::<FuelBudget>().unwrap_err().contains("from 1 to 64"), "{text}");
         }
         let excessive = FuelBudget(65).apply_to(crate::builtin().1).unwrap();
-        let checked = crate::check(&excessive, None, 1, None, &*headwater_env::Env::real().clock);
+        let checked = crate::check(&excessive, None, 1, None, &*headwater_node_env::Env::real().clock);
         assert!(checked.unwrap_err().to_string().contains("from 1 to 64"));
     }
 }

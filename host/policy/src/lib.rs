@@ -18,7 +18,7 @@
 //! - `check.rs`, `metering.rs`, `validation.rs`: checks on push
 //! - `cost.rs`: the cost of a placement, for `policy check`
 //! - `counters.rs`, `history.rs`: metrics, and the export of recent placements
-//! - `trial.rs`, `scenario/`, `simulate/`: run a policy without a cluster
+//! - `trial.rs`, `scenario/`: run a policy without a cluster
 //! - `rules/`: finds hidden and untested rules in a file of the `rules` policy
 
 mod bindings;
@@ -44,7 +44,6 @@ pub mod rules;
 pub mod scenario;
 mod shadow;
 pub mod shipped;
-pub mod simulate;
 mod time_budget;
 mod trial;
 mod validation;
@@ -68,9 +67,9 @@ pub use routing::{
     RouteVerdict, SampledRequest, ShadowVerdict, native_route, normalize_host,
 };
 pub use shadow::{Differences, Example, Findings, Tally};
-pub use trial::{Decided, Loaded, Node, NodeLoad, ResourceError, Trial, TrialPlacement};
+pub use trial::{Decided, Groups, Loaded, Node, NodeLoad, ResourceError, Situation, Trial, TrialPlacement};
 
-use headwater_metadata::Digest;
+use headwater_node_metadata::Digest;
 use sha2::{Digest as _, Sha256};
 
 /// Returns the digest and component of the default policy, *least-ratio*, which is embedded in the binary.

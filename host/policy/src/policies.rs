@@ -28,9 +28,9 @@ use crate::trial::Trial;
 use crate::{builtin, digest_of, validation};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use headwater_env::{Clock, Env, count};
-use headwater_metadata::decision::Config;
-use headwater_metadata::{Digest, NodeId};
+use headwater_node_env::{Clock, Env, count};
+use headwater_node_metadata::decision::Config;
+use headwater_node_metadata::{Digest, NodeId};
 use parking_lot::{Condvar, Mutex};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -396,12 +396,12 @@ impl Policies {
     }
 
     /// The durations of the placement calls of applied commands.
-    pub fn placement_latency(&self) -> headwater_env::HistogramSnapshot {
+    pub fn placement_latency(&self) -> headwater_node_env::HistogramSnapshot {
         self.counters.placement_latency.snapshot()
     }
 
     /// The durations of routing calls, which exclude cached decisions.
-    pub fn route_latency(&self) -> headwater_env::HistogramSnapshot {
+    pub fn route_latency(&self) -> headwater_node_env::HistogramSnapshot {
         self.counters.route_latency.snapshot()
     }
 

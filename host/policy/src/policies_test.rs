@@ -3,10 +3,10 @@
 use super::*;
 use crate::routing::{Operation, Ownership};
 use crate::{Action, Decision, RouteOutcome, RouteRequest};
-use headwater_env::Env;
-use headwater_metadata::decision::{Settings, Verdict};
-use headwater_metadata::testing::first_use;
-use headwater_metadata::{Candidate, Placement, StreamId, Subject};
+use headwater_node_env::Env;
+use headwater_node_metadata::decision::{Settings, Verdict};
+use headwater_node_metadata::testing::first_use;
+use headwater_node_metadata::{Candidate, Placement, StreamId, Subject};
 
 pub(super) fn check(component: &[u8], config: Option<&Config>, nodes: usize) -> Result<Report, CheckError> {
     let (report, _) = crate::check(component, config, nodes, None, &*Env::real().clock)?;
@@ -282,7 +282,7 @@ fn limits_affect_the_fingerprint() {
 
 #[test]
 fn restart_uses_the_compilation_cache() {
-    let world = headwater_env::sim::World::new(1);
+    let world = headwater_node_env::sim::World::new(1);
     let started = || {
         let code =
             CompilationCache::open(&world.env("a"), std::path::Path::new("/data/policies")).expect("opens");
@@ -310,7 +310,7 @@ fn restart_uses_the_compilation_cache() {
 
 #[test]
 fn checked_code_is_not_recompiled() {
-    let world = headwater_env::sim::World::new(1);
+    let world = headwater_node_env::sim::World::new(1);
     let code =
         CompilationCache::open(&world.env("a"), std::path::Path::new("/data/policies")).expect("opens");
     let policies = Policies::new(Options { code: Some(code), ..Options::default() }).expect("engines");

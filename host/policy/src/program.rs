@@ -7,7 +7,7 @@ use crate::console::Console;
 use crate::engine::Guest;
 use crate::fault::{Fault, check_call};
 use crate::fuel::{Allowance, FuelBudget};
-use headwater_metadata::decision::{Config, Inputs};
+use headwater_node_metadata::decision::{Config, Inputs};
 use std::sync::Arc;
 use wasmtime::component::{Component, ComponentExportIndex, InstancePre, Linker, WasmList};
 use wasmtime::{Engine, Store};

@@ -29,7 +29,7 @@ pub(crate) use request::check_headers;
 pub use request::{RequestData, RequestSource, RouteRequest, normalize_host};
 pub use sample::SampledRequest;
 
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// The operation that a request performs on a stream.

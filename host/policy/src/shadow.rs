@@ -13,10 +13,10 @@ use crate::routing::{
     ShadowClasses, validate_action,
 };
 use crossbeam_queue::ArrayQueue;
-use headwater_env::{add, count};
-use headwater_metadata::decision::{self, Config, Context, Inputs};
-use headwater_metadata::version::V16;
-use headwater_metadata::{Digest, NodeId, State, Stream, View, least_ratio};
+use headwater_node_env::{add, count};
+use headwater_node_metadata::decision::{self, Config, Context, Inputs};
+use headwater_node_metadata::version::V16;
+use headwater_node_metadata::{Digest, NodeId, State, Stream, View, least_ratio};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -4,7 +4,7 @@
 //! Only the CPU time of the calling thread is charged, so that a node that is starved of CPU does not blame the
 //! policy. The budget applies to the average, because a stall of a virtual machine can count as CPU time.
 
-use headwater_env::Clock;
+use headwater_node_env::Clock;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
 

@@ -5,7 +5,7 @@ mod adapter;
 mod groups;
 
 pub use adapter::TrialPlacement;
-pub(crate) use groups::{Groups, Situation};
+pub use groups::{Groups, Situation};
 
 use crate::check::{CheckError, Description, load_for_trial};
 use crate::console::Console;
@@ -16,8 +16,8 @@ use crate::fault::Fault;
 use crate::placement::{self, MeteredVerdict, PlaceInput};
 use crate::program::{Linked, Program};
 use crate::routing::Pool;
-use headwater_metadata::decision::{Config, Context, Inputs, OnFailure, Trigger};
-use headwater_metadata::{Candidate, Load, NodeId, Reported, Subject, least_ratio};
+use headwater_node_metadata::decision::{Config, Context, Inputs, OnFailure, Trigger};
+use headwater_node_metadata::{Candidate, Load, NodeId, Reported, Subject, least_ratio};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

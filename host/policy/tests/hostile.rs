@@ -2,12 +2,12 @@
 //! and other policies and instances must be unaffected.
 
 use bytes::Bytes;
-use headwater_env::{BoxFuture, Clock, Env};
 use headwater_guest_build::hostile::{Deed, Entry, When, component, hostile, module, world};
-use headwater_metadata::decision::{Config, Context, Settings, Trigger, Verdict};
-use headwater_metadata::testing::first_use;
-use headwater_metadata::{Candidate, Digest, NodeId, PlacementObserver, StreamId, Subject};
-use headwater_policy::{
+use headwater_node_env::{BoxFuture, Clock, Env};
+use headwater_node_metadata::decision::{Config, Context, Settings, Trigger, Verdict};
+use headwater_node_metadata::testing::first_use;
+use headwater_node_metadata::{Candidate, Digest, NodeId, PlacementObserver, StreamId, Subject};
+use headwater_node_policy::{
     Action, Cause, CheckError, Decision, MAX_COMPONENT_BYTES, Operation, Options, Ownership, Planner,
     Policies, Report, RouteOutcome, RouteRequest, Trial, all_is_metered, builtin, digest_of,
 };
@@ -28,7 +28,7 @@ const DEEDS: [(Deed, Cause); 8] = [
 ];
 
 fn check(component: &[u8], config: Option<&Config>, nodes: usize) -> Result<Report, CheckError> {
-    let (report, _) = headwater_policy::check(component, config, nodes, None, &*Env::real().clock)?;
+    let (report, _) = headwater_node_policy::check(component, config, nodes, None, &*Env::real().clock)?;
     Ok(report)
 }
 

@@ -8,12 +8,12 @@
 mod native;
 
 use bytes::Bytes;
-use headwater_env::Env;
 use headwater_guest_build::{Manifest, Workspace, differences};
-use headwater_metadata::NodeId;
-use headwater_metadata::decision::{Settings, Verdict};
-use headwater_metadata::testing::first_use;
-use headwater_policy::{
+use headwater_node_env::Env;
+use headwater_node_metadata::NodeId;
+use headwater_node_metadata::decision::{Settings, Verdict};
+use headwater_node_metadata::testing::first_use;
+use headwater_node_policy::{
     Decision, Operation, Options, Ownership, Policies, RouteRequest, builtin, check, digest_of, native_route,
     shipped,
 };
@@ -122,14 +122,14 @@ fn built_in_policy_matches_the_fallback() {
     let mut numbers = Numbers(2);
     for _ in 0..inputs() {
         let (subject, candidates) = case(&mut numbers);
-        let fallback = headwater_metadata::least_ratio::choose(&candidates)
+        let fallback = headwater_node_metadata::least_ratio::choose(&candidates)
             .map_or(Verdict::NoPreference("".into()), |node| Verdict::Node(node, "".into()));
         assert_eq!(first_use(&policies, builtin().0, &subject, &candidates), fallback, "{candidates:?}");
         let (here, operation, ownership) = route_case(&mut numbers);
         let routed = policies.route(RouteRequest::new(here, operation.0, ownership.0, None), |_| true);
         assert_eq!(
             routed.action.decision(),
-            headwater_policy::native_route(here, ownership.0),
+            headwater_node_policy::native_route(here, ownership.0),
             "not active: native"
         );
     }
@@ -145,7 +145,7 @@ fn every_policy_except_the_probe_is_embedded() {
 #[test]
 fn the_sdk_and_the_host_weigh_traffic_equally() {
     for [appends, bytes, readers] in [[1.0, 0.0, 0.0], [0.0, 1.0, 0.0], [0.0, 0.0, 1.0]] {
-        let host = headwater_metadata::decision::Rates { appends, bytes, readers };
+        let host = headwater_node_metadata::decision::Rates { appends, bytes, readers };
         assert_eq!(v3::Rates { appends, bytes, readers }.cost(), host.cost());
     }
 }

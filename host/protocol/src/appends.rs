@@ -6,7 +6,7 @@ use crate::limits::MAX_BATCH_ENTRIES;
 use crate::name::RESERVED_SEGMENT;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use headwater_metadata::canonical_name;
+use headwater_node_metadata::canonical_name;
 use http::uri::PathAndQuery;
 use http::{HeaderName, HeaderValue, Response, header};
 use serde::de::{Error as _, MapAccess, Visitor};

@@ -1,7 +1,7 @@
 //! Parses the request headers that say how a stream ends.
 
 use crate::headers::{self, BadHeader, is_copy, names, plain_decimal, single};
-use headwater_metadata::{CloseAfter, CloseOptions, CloseReason, MAX_CLOSE_AFTER};
+use headwater_node_metadata::{CloseAfter, CloseOptions, CloseReason, MAX_CLOSE_AFTER};
 use http::HeaderMap;
 
 /// Why the headers were rejected.

@@ -7,7 +7,7 @@ use crate::media::essence;
 use crate::name::{self, BadName};
 use crate::offset::{self, BadOffset, Offset, Token};
 use crate::time;
-use headwater_metadata::{Expiry, Retention};
+use headwater_node_metadata::{Expiry, Retention};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderName, HeaderValue, Version, header, request};
 use std::sync::Arc;

@@ -7,7 +7,7 @@ pub const MAX_TARGET: usize = 32 << 10;
 /// Longest name of a stream (the path), in bytes.
 pub const MAX_NAME: usize = 4 << 10;
 /// Maximum number of segments in a name.
-pub const MAX_SEGMENTS: usize = headwater_metadata::MAX_SEGMENTS;
+pub const MAX_SEGMENTS: usize = headwater_node_metadata::MAX_SEGMENTS;
 /// Largest head of a request, in bytes.
 pub const MAX_HEAD: usize = 128 << 10;
 /// Maximum number of HTTP/1 headers. This is hyper's default.

@@ -7,7 +7,7 @@
 //! The shape is the version: another format must differ in length or separator, so that it is never misread.
 
 use crate::hex;
-use headwater_metadata::{OffsetSalt, Position, Stream, StreamId, View};
+use headwater_node_metadata::{OffsetSalt, Position, Stream, StreamId, View};
 use http::HeaderValue;
 use std::fmt;
 

@@ -124,7 +124,7 @@ pub(crate) fn values<'q, const N: usize>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_metadata::{Position, StreamId};
+    use headwater_node_metadata::{Position, StreamId};
     use proptest::prelude::*;
 
     fn query(offset: Offset, live: Live, cursor: Option<u64>) -> Result<Query, BadQuery> {

@@ -12,7 +12,7 @@ use crate::messages::Boundaries;
 use crate::offset::{self, Lineage};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use headwater_metadata::{CloseReason, Position};
+use headwater_node_metadata::{CloseReason, Position};
 use std::fmt::Write;
 use std::sync::Arc;
 
@@ -300,7 +300,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn lineage() -> Lineage {
-        headwater_metadata::StreamId(5).into()
+        headwater_node_metadata::StreamId(5).into()
     }
 
     const END: Option<State> = Some(State { up_to_date: true, closed: false, cursor: 9 });

@@ -13,8 +13,8 @@ use crate::metadata::Metadata;
 use crate::types::point;
 use crate::wire;
 use futures_util::future::OptionFuture;
-use headwater_metadata::version::V15;
-use headwater_metadata::{Digest, Entry, LogPoint, Session, StreamId};
+use headwater_node_metadata::version::V15;
+use headwater_node_metadata::{Digest, Entry, LogPoint, Session, StreamId};
 use headwater_node_transport::Lane;
 use openraft::entry::RaftEntry;
 use openraft::{EntryPayload, RaftLogReader};
@@ -61,7 +61,7 @@ pub(crate) struct ArchiveProgress {
     /// Streams and offset lineages with lower ids are restorable.
     next_stream: AtomicU64,
     last_error: Mutex<Option<String>>,
-    snapshots: headwater_env::Outage,
+    snapshots: headwater_node_env::Outage,
 }
 
 impl ArchiveProgress {
@@ -211,7 +211,7 @@ impl Metadata {
 
     fn waits_for_archive(&self) -> bool {
         // Planted bug: the restore simulation must find it.
-        headwater_env::fail_point_blocking!("bug.skip_archive", {
+        headwater_node_env::fail_point_blocking!("bug.skip_archive", {
             return false;
         });
         self.core.settings.has_archive && self.view().version() >= V15
@@ -244,7 +244,7 @@ impl Metadata {
     }
 
     /// The failures of this member to replace the archive's segments with a snapshot.
-    pub fn archive_snapshot_outage(&self) -> &headwater_env::Outage {
+    pub fn archive_snapshot_outage(&self) -> &headwater_node_env::Outage {
         &self.core.archive.snapshots
     }
 

@@ -1,8 +1,8 @@
 //! Callbacks from the Raft member into the node.
 
 use bytes::Bytes;
-use headwater_env::BoxFuture;
-use headwater_metadata::Digest;
+use headwater_node_env::BoxFuture;
+use headwater_node_metadata::Digest;
 
 /// Callbacks into the node. Invoked from dedicated tasks, never from apply.
 pub trait Callbacks: Send + Sync + 'static {

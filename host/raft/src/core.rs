@@ -24,7 +24,7 @@ use crate::single_node::GenerationLease;
 use crate::state_machine::publish::Published;
 use crate::state_machine::snapshots::Snapshots;
 use crate::types::{Config, Raft, Vote, point};
-use headwater_env::{Env, Histogram};
+use headwater_node_env::{Env, Histogram};
 use headwater_node_transport::{Peer, Transport};
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant, RaftMetrics, ServerState};
@@ -52,7 +52,7 @@ pub(crate) struct Core {
     pub book_file: BookFile,
     pub receiver: Receiver,
     pub callbacks: Arc<dyn Callbacks>,
-    pub placement: Arc<dyn headwater_metadata::Placement>,
+    pub placement: Arc<dyn headwater_node_metadata::Placement>,
     pub liveness: Leader,
     pub health: Observations,
     pub peers: Arc<StateClient>,

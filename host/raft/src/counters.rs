@@ -1,6 +1,6 @@
 //! Raft counters. The field names are exported as metric names.
 
-headwater_env::counters! {
+headwater_node_env::counters! {
     /// Counters of one Raft member.
     Counters, CounterSnapshot {
         /// Raft log entries that this node proposed, excluding retries.

@@ -5,8 +5,8 @@
 
 use crate::error::{DirError, StartError};
 use crate::state_machine::recover::ArchiveLoader;
-use headwater_env::{Env, Lock};
-use headwater_metadata::{LockIdentity, NodeId};
+use headwater_node_env::{Env, Lock};
+use headwater_node_metadata::{LockIdentity, NodeId};
 use headwater_node_transport::{self as transport, ClusterId};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -17,7 +17,7 @@ pub struct DataDir {
     pub(crate) paths: Paths,
     pub(crate) identity: Identity,
     pub(crate) env: Env,
-    pub(crate) engine: headwater_node_engine::Options,
+    pub(crate) engine: headwater_node_metadata_disk::Options,
     pub(crate) archive: Option<ArchiveLoader>,
     lock: Box<dyn Lock>,
 }
@@ -108,7 +108,7 @@ impl DataDir {
     /// Sets the memory for the pages of the metadata.
     pub fn set_cache_bytes(&mut self, bytes: usize) {
         self.engine.cache_bytes = bytes;
-        headwater_env::fail_point_blocking!("raft.engine.tiny", {
+        headwater_node_env::fail_point_blocking!("raft.engine.tiny", {
             self.engine.cache_bytes = 16 << 10;
         });
     }
@@ -227,7 +227,7 @@ impl DataDir {
 
 /// Fail point that simulates a full disk. Called before each write to the data directory.
 pub(crate) fn check_disk_full() -> io::Result<()> {
-    headwater_env::fail_point_blocking!("data.full", {
+    headwater_node_env::fail_point_blocking!("data.full", {
         return Err(io::ErrorKind::StorageFull.into());
     });
     Ok(())

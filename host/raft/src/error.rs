@@ -1,7 +1,7 @@
 //! Error types, one per operation. Messages include the remedy where there is one.
 
-use headwater_metadata::snapshot::DecodeError as SnapshotError;
-use headwater_metadata::{NodeId, Rejection, RetiredBy};
+use headwater_node_metadata::snapshot::DecodeError as SnapshotError;
+use headwater_node_metadata::{NodeId, Rejection, RetiredBy};
 use headwater_node_transport::{ClusterId, PeerError};
 use std::io;
 use std::path::PathBuf;

@@ -1,8 +1,8 @@
 //! The interface to the replicated metadata, as a trait so that tests can use an in-memory log.
 
 use crate::{Metadata, NoQuorum, NotArchived, ProposeError, Unavailable};
-use headwater_env::BoxFuture;
-use headwater_metadata::{Command, LogPoint, Outcome, RetiredBy, Session, StreamId, View};
+use headwater_node_env::BoxFuture;
+use headwater_node_metadata::{Command, LogPoint, Outcome, RetiredBy, Session, StreamId, View};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;

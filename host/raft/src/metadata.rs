@@ -31,9 +31,11 @@ use crate::status::Status;
 use crate::timing;
 use crate::types::{MemberInfo, Raft, Runtime, point};
 use crate::upgrade::{self, finalize::FinalizeError, status::UpgradeStatus};
-use headwater_env::task::spawn_critical;
-use headwater_env::{BoxFuture, Env, Listener};
-use headwater_metadata::{Command, LogPoint, NodeId, Outcome, Placement, Register, RetiredBy, Session, View};
+use headwater_node_env::task::spawn_critical;
+use headwater_node_env::{BoxFuture, Env, Listener};
+use headwater_node_metadata::{
+    Command, LogPoint, NodeId, Outcome, Placement, Register, RetiredBy, Session, View,
+};
 use headwater_node_transport::{Peer, Transport};
 use openraft::SnapshotPolicy;
 use openraft::async_runtime::WatchReceiver;
@@ -422,7 +424,7 @@ impl Metadata {
 
     /// The newest peer protocol of this process, to register with.
     pub fn protocol(&self) -> u32 {
-        headwater_metadata::version::to_protocol(self.core.transport.format().max()).into()
+        headwater_node_metadata::version::to_protocol(self.core.transport.format().max()).into()
     }
 
     /// Set when the member has stopped permanently.

@@ -8,7 +8,7 @@
 use crate::core::Core;
 use crate::state_machine::snapshot::{Snapshot, Source};
 use crate::types::{Config, LogId};
-use headwater_metadata::version::V15;
+use headwater_node_metadata::version::V15;
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use crate::core::{Core, MAX_MISSED_HEARTBEATS};
 use crate::dir::Member;
 use crate::{Metadata, barrier, membership, upgrade};
 use futures_util::future::join_all;
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -8,7 +8,7 @@ use crate::dir::Member;
 use crate::membership;
 use crate::peer::hello;
 use futures_util::future::join_all;
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use openraft::ReadPolicy;
 use std::collections::BTreeSet;
 use std::convert::Infallible;

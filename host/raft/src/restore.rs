@@ -9,9 +9,9 @@ use crate::peer::client::Client;
 use crate::state_machine::snapshots::{Snapshots, StateWithEngine};
 use crate::types::{LeaderId, LogId, MemberInfo, SnapshotMeta, StoredMembership};
 use crate::wire;
-use headwater_env::Env;
-use headwater_metadata::State;
-use headwater_metadata::version::LATEST;
+use headwater_node_env::Env;
+use headwater_node_metadata::State;
+use headwater_node_metadata::version::LATEST;
 use headwater_node_transport::{
     ClusterId, HandshakeError, Identity, Lane, PeerError, SECRET_MISMATCH, Settings, TLS_REQUIRED, Transport,
 };

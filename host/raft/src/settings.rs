@@ -1,6 +1,6 @@
 //! Configuration of a Raft member.
 
-use headwater_metadata::LogPoint;
+use headwater_node_metadata::LogPoint;
 use std::net::SocketAddr;
 use std::time::Duration;
 

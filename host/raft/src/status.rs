@@ -3,7 +3,7 @@
 use crate::counters::CounterSnapshot;
 use crate::dir::Member;
 use crate::error::Behind;
-use headwater_env::HistogramSnapshot;
+use headwater_node_env::HistogramSnapshot;
 use headwater_node_transport::{ClusterId, Peer};
 
 /// The status of a Raft member.

@@ -2,7 +2,7 @@
 
 use crate::error::DecodeError;
 use crate::types::{self, MemberInfo, Proposal};
-use headwater_metadata::{self as metadata, NodeId};
+use headwater_node_metadata::{self as metadata, NodeId};
 use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -137,7 +137,7 @@ impl SnapshotMeta {
 mod tests {
     use super::*;
     use crate::wire;
-    use headwater_metadata::codec;
+    use headwater_node_metadata::codec;
 
     /// Version 14 bytes of two voter sets and three members.
     const JOINT: [u8; 13] = [2, 1, 7, 2, 7, 8, 3, 7, 1, 8, 2, 9, 3];

@@ -16,7 +16,7 @@ fn interval_ms(settings: &Settings) -> u64 {
 /// Allows for connecting and one request, at a round trip of one and a half intervals.
 fn heartbeat_timeout_ms(interval: u64) -> u64 {
     // Planted bug: see tests/simulation/scenarios/network/distance.rs.
-    headwater_env::fail_point_blocking!("bug.heartbeat_timeout", {
+    headwater_node_env::fail_point_blocking!("bug.heartbeat_timeout", {
         return interval;
     });
     interval * 4

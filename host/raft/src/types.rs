@@ -1,6 +1,6 @@
 //! The types that openraft is instantiated with. Nothing outside this crate sees them.
 
-use headwater_metadata as metadata;
+use headwater_node_metadata as metadata;
 use openraft::rt::deterministic_rng::DeterministicRng;
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -2,8 +2,8 @@
 //! selects their encoding. Checksum and version are verified before decoding.
 
 use crate::error::DecodeError;
-use headwater_metadata::codec::Encoding;
-use headwater_metadata::version::{self, LATEST};
+use headwater_node_metadata::codec::Encoding;
+use headwater_node_metadata::version::{self, LATEST};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

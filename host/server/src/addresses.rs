@@ -1,12 +1,12 @@
 //! `--advertise-named` and `--trusted-proxy`: parses them and publishes the named addresses.
 
 use crate::config::ConfigError;
-use headwater_env::Env;
-use headwater_metadata::addresses::{MAX_ADDRESS, MAX_ADDRESS_NAME, MAX_ADDRESSES};
-use headwater_metadata::version::V15;
-use headwater_metadata::{Command, Outcome};
-use headwater_node_api::values::advertised;
-use headwater_raft::Metadata;
+use headwater_node_admin_api::values::advertised;
+use headwater_node_env::Env;
+use headwater_node_metadata::addresses::{MAX_ADDRESS, MAX_ADDRESS_NAME, MAX_ADDRESSES};
+use headwater_node_metadata::version::V15;
+use headwater_node_metadata::{Command, Outcome};
+use headwater_node_raft::Metadata;
 use ipnet::IpNet;
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -2,7 +2,7 @@
 
 use crate::Components;
 use headwater_node_archive::{Archiver, LostObject, Scrub};
-use headwater_store::{Generation, IdObject};
+use headwater_node_store::{Generation, IdObject};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;

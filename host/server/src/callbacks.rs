@@ -2,11 +2,11 @@
 
 use crate::policy_sync;
 use bytes::Bytes;
-use headwater_env::{BoxFuture, Env};
-use headwater_metadata::Digest;
-use headwater_policy::Policies;
-use headwater_raft::Callbacks;
-use headwater_store::Store;
+use headwater_node_env::{BoxFuture, Env};
+use headwater_node_metadata::Digest;
+use headwater_node_policy::Policies;
+use headwater_node_raft::Callbacks;
+use headwater_node_store::Store;
 use std::sync::Arc;
 use tokio::sync::Notify;
 

@@ -4,20 +4,20 @@ use crate::peer_service::LocalService;
 use crate::session::Registration;
 use crate::settings::Settings;
 use arc_swap::ArcSwapOption;
-use headwater_env::Env;
-use headwater_metadata::{LockIdentity, NodeId, NodeInfo, Session, View};
 use headwater_node_admin::{AdminState, Diagnosis, DiagnosisSources, Notices};
-use headwater_node_api::Phase;
+use headwater_node_admin_api::Phase;
 use headwater_node_control::{CollectionOutages, Controller, Erasures, Movement, Rebalance};
+use headwater_node_env::Env;
 use headwater_node_http::Frontend;
+use headwater_node_metadata::{LockIdentity, NodeId, NodeInfo, Session, View};
 use headwater_node_peer::PeerClient;
+use headwater_node_policy::Policies;
+use headwater_node_raft::Metadata;
+use headwater_node_store::Stores;
 use headwater_node_stream::{Deleter, Streams};
 use headwater_node_subscriptions::Subscriptions;
 use headwater_node_tls::Certificate;
 use headwater_node_transport::Resolver;
-use headwater_policy::Policies;
-use headwater_raft::Metadata;
-use headwater_store::Stores;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -135,7 +135,7 @@ impl Components {
             address: self.address.clone(),
             slots: self.settings.node.slots,
             labels: self.settings.labels(),
-            engine: headwater_metadata::Placement::engine(&*self.policies),
+            engine: headwater_node_metadata::Placement::engine(&*self.policies),
             protocol: self.metadata.protocol(),
             wal: self.settings.storage.wal_form.into(),
             lock: self.lock.clone(),

@@ -11,8 +11,8 @@ use crate::secret::Secret;
 use crate::settings::Settings;
 use crate::tls::Tls;
 use crate::{NodeError, secret};
-use headwater_env::Env;
 use headwater_node_auth::{AppToken, KeyFile, Loaded};
+use headwater_node_env::Env;
 use placeholder::is_placeholder;
 
 const MIN_LENGTH: usize = 32;
@@ -211,7 +211,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_weak_secret_is_refused_if_its_listener_is_beyond_loopback() {
-        let env = headwater_env::sim::World::new(1).env("n");
+        let env = headwater_node_env::sim::World::new(1).env("n");
         let is_refused = |secret: Secret, text: &str, admin: &str, peer: &str| {
             let mut settings = strong_settings();
             settings.admin.admin = admin.parse().unwrap();
@@ -245,7 +245,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_weak_secondary_secret_lets_a_rotation_end() {
-        let env = headwater_env::sim::World::new(1).env("n");
+        let env = headwater_node_env::sim::World::new(1).env("n");
         let mut settings = strong_settings();
         settings.cluster.peer = "0.0.0.0:1".parse().unwrap();
         for (text, flaw) in [
@@ -262,7 +262,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_public_admin_api_needs_strong_tokens() {
-        let env = headwater_env::sim::World::new(1).env("n");
+        let env = headwater_node_env::sim::World::new(1).env("n");
         let mut settings = Settings::in_memory(&[]).unwrap();
         settings.admin.public_admin = true;
         assert!(settings.check().unwrap_err().0.contains("--public-admin requires an admin token"));

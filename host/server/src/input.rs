@@ -2,10 +2,10 @@
 
 use anyhow::{Context, Result, anyhow, ensure};
 use encoding_rs::UTF_8;
-use headwater_env::Env;
-use headwater_metadata::decision::{Config, MAX_CONFIG};
-use headwater_policy::shipped;
-use headwater_store::{Store, redact};
+use headwater_node_env::Env;
+use headwater_node_metadata::decision::{Config, MAX_CONFIG};
+use headwater_node_policy::shipped;
+use headwater_node_store::{Store, redact};
 use std::path::{Component, Path};
 use url::Url;
 
@@ -25,7 +25,7 @@ pub(crate) fn decode(file: &Path, bytes: &[u8]) -> Result<String> {
 /// Reads a component. The path `builtin` selects the default policy, and `builtin:NAME` a shipped one.
 pub fn read_component(env: &Env, file: &Path) -> Result<Vec<u8>> {
     if file == Path::new("builtin") {
-        return Ok(headwater_policy::builtin().1.to_vec());
+        return Ok(headwater_node_policy::builtin().1.to_vec());
     }
     let Some(name) = file.to_str().and_then(|path| path.strip_prefix("builtin:")) else {
         return env.disk.read(file).with_context(|| {
@@ -67,7 +67,7 @@ pub fn switch(text: &str) -> Result<bool, &'static str> {
 
 /// Turns a directory path or libpq's keywords into a URL. Rejects credentials, and what a bucket would ignore.
 pub fn store_url(text: &str) -> Result<String> {
-    if let Some(url) = headwater_store::postgres_url_of_keywords(text) {
+    if let Some(url) = headwater_node_store::postgres_url_of_keywords(text) {
         return store_url(&url);
     }
     let first = Path::new(text).components().next();
@@ -132,7 +132,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_secrets_keep_a_byte_order_mark() {
-        let env = headwater_env::sim::World::new(1).env("n");
+        let env = headwater_node_env::sim::World::new(1).env("n");
         let file = Path::new("/etc/file");
         env.disk.create_dir_all(Path::new("/etc")).unwrap();
         for (bytes, secret) in

@@ -1,8 +1,8 @@
 //! Applies the `--label` flags that have changed since the node first registered.
 
 use crate::Components;
-use headwater_metadata::{Command, Outcome, Session};
-use headwater_node_api::values;
+use headwater_node_admin_api::values;
+use headwater_node_metadata::{Command, Outcome, Session};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

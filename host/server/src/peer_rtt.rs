@@ -20,7 +20,7 @@ pub fn raft_heartbeat(evict_after: Duration, peer_rtt: Option<Duration>) -> Resu
         let min = show_duration(rtt * ROUND_TRIPS_PER_EVICTION);
         return Err(ConfigError(format!("--peer-rtt {given} requires --evict-after {min} or more")));
     }
-    Ok(headwater_raft::raft_heartbeat(evict_after).max(rtt * 2 / 3))
+    Ok(headwater_node_raft::raft_heartbeat(evict_after).max(rtt * 2 / 3))
 }
 
 #[cfg(test)]

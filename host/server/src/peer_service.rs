@@ -2,19 +2,21 @@
 
 use crate::Components;
 use arc_swap::ArcSwapOption;
-use headwater_env::BoxFuture;
-use headwater_metadata::{CloseReason, Digest, Interest, Position, Session, StreamId, SubscriptionId, Tails};
 use headwater_node_admin::Diagnosis;
 use headwater_node_control::Movement;
+use headwater_node_env::BoxFuture;
+use headwater_node_metadata::{
+    CloseReason, Digest, Interest, Position, Session, StreamId, SubscriptionId, Tails,
+};
 use headwater_node_peer::{
     BalanceReport, Excerpt, ExcerptRequest, Extent, NodeReport, Page, PageError, PageRequest, PeerService,
     StoreComparison, TrafficCounters, WakeError,
 };
+use headwater_node_policy::{ClassFilter, ClassReport, Failure, Findings, Policies, ShadowVerdict};
+use headwater_node_raft::Metadata;
+use headwater_node_store::Stores;
 use headwater_node_stream::{Flow, FlowKey, StreamLoad, Streams};
 use headwater_node_subscriptions::Subscriptions;
-use headwater_policy::{ClassFilter, ClassReport, Failure, Findings, Policies, ShadowVerdict};
-use headwater_raft::Metadata;
-use headwater_store::Stores;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,9 +2,9 @@
 
 use crate::input::{read_component, read_config};
 use anyhow::{Context, Result, bail, ensure};
-use headwater_env::Env;
-use headwater_metadata::decision::Config;
-use headwater_policy::shipped;
+use headwater_node_env::Env;
+use headwater_node_metadata::decision::Config;
+use headwater_node_policy::shipped;
 use std::path::{Path, PathBuf};
 
 /// The first bytes of a component.

@@ -3,11 +3,11 @@
 //! Placement switches inside apply. Routing switches once the policy is compiled and configured.
 
 use bytes::Bytes;
-use headwater_env::{Backoff, Env};
-use headwater_metadata::decision::Config;
-use headwater_metadata::{Digest, NodeId, State, View};
-use headwater_policy::{NotReady, Policies};
-use headwater_raft::Metadata;
+use headwater_node_env::{Backoff, Env};
+use headwater_node_metadata::decision::Config;
+use headwater_node_metadata::{Digest, NodeId, State, View};
+use headwater_node_policy::{NotReady, Policies};
+use headwater_node_raft::Metadata;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -138,7 +138,7 @@ async fn compile_by(
     prepare: impl FnOnce() -> Result<(), NotReady> + Send + 'static,
 ) -> Result<(), NotReady> {
     let done = env.spawn_blocking(move || {
-        headwater_env::fail_point_blocking!("policy.compile", {
+        headwater_node_env::fail_point_blocking!("policy.compile", {
             return Err(NotReady::TooCostly(digest, "fail point policy.compile".into()));
         });
         prepare()
@@ -212,15 +212,15 @@ fn unload_removed(view: &View, policies: &Policies, known: &mut BTreeSet<Digest>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_metadata::testing::{session, three};
-    use headwater_metadata::{Command, Needs, Outcome, sha256};
-    use headwater_policy::Options;
+    use headwater_node_metadata::testing::{session, three};
+    use headwater_node_metadata::{Command, Needs, Outcome, sha256};
+    use headwater_node_policy::Options;
 
     #[test]
     fn broken_policies_are_not_recompiled() {
         let policies = Policies::new(Options::default()).expect("an engine");
         let mut cluster = three();
-        let (built_in, component) = headwater_policy::builtin();
+        let (built_in, component) = headwater_node_policy::builtin();
         for component in [component, b"broken"] {
             let name = "p".into();
             let version = "1".into();

@@ -6,10 +6,10 @@ use crate::start::{self, RetryReason, StartFailure};
 use crate::{Node, NodeError, Settings, exit_if_removed};
 use futures_util::FutureExt;
 use futures_util::future::{Shared, join};
-use headwater_env::{BoxFuture, Env};
-use headwater_node_api::Exit;
-use headwater_raft::{DirError, Fatal, StartError};
-use headwater_store::Stores;
+use headwater_node_admin_api::Exit;
+use headwater_node_env::{BoxFuture, Env};
+use headwater_node_raft::{DirError, Fatal, StartError};
+use headwater_node_store::Stores;
 use std::time::Duration;
 
 /// A process that is replaced this soon after it has replaced another may be one of two under a supervisor.

@@ -1,9 +1,9 @@
 //! Stops a node that was removed from the cluster.
 
 use crate::{Components, NodeError};
-use headwater_metadata::NodeId;
-use headwater_node_api::Exit;
-use headwater_raft::{NODE_REMOVED, StartError};
+use headwater_node_admin_api::Exit;
+use headwater_node_metadata::NodeId;
+use headwater_node_raft::{NODE_REMOVED, StartError};
 use std::pin::pin;
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! The waiting and logging of a step that a node repeats until it can register.
 
-use headwater_env::Env;
+use headwater_node_env::Env;
 use std::fmt::Display;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Reads secrets from files and variables, because command lines are visible to other users.
 
 use anyhow::{Result, bail};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use std::path::{Path, PathBuf};
 
 /// A shorter value is not hidden from output that is meant to show it.

@@ -12,19 +12,19 @@ use crate::retries::Retries;
 use crate::start::policy::UnloadedPolicy;
 use crate::start::standby::{self, Responder};
 use crate::start::{Start, resume, space};
-use headwater_env::Listener;
-use headwater_env::task::critical;
-use headwater_metadata::{Command, Epoch, RetiredBy, Session};
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
 use headwater_node_archive::Archiver;
 use headwater_node_control as control;
-use headwater_node_recovery::standby::{Declaration, highest_epoch};
-use headwater_node_stream::Streams;
-use headwater_raft::{
+use headwater_node_env::Listener;
+use headwater_node_env::task::critical;
+use headwater_node_metadata::{Command, Epoch, RetiredBy, Session};
+use headwater_node_raft::{
     ConsistencyStatus, Fatal, STORE_FAILS, StoreHealth, StoreSample, report_store, wait_for_peers,
 };
-use headwater_store::StoreError;
-use headwater_store::cache::BlockCache;
+use headwater_node_restore::standby::{Declaration, highest_epoch};
+use headwater_node_store::StoreError;
+use headwater_node_store::cache::BlockCache;
+use headwater_node_stream::Streams;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -57,7 +57,7 @@ const RESCUE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Only warns, because the other node's record may be stale after a restart with new addresses.
 fn warn_of_shared_address(parts: &Components, session: Session) {
     let view = parts.metadata.view();
-    let same = |node: &&headwater_metadata::Node| {
+    let same = |node: &&headwater_node_metadata::Node| {
         node.id != session.node && node.live.as_ref().is_some_and(|live| live.info.address == parts.address)
     };
     for other in view.registered_nodes().filter(same) {
@@ -105,7 +105,7 @@ enum SessionStart {
 
 /// The lease of one session.
 struct SessionLease {
-    lease: headwater_raft::Lease,
+    lease: headwater_node_raft::Lease,
     session: Session,
 }
 
@@ -366,7 +366,7 @@ async fn start_session(
         let store = parts.stores.wal();
         let session = register(&parts.env, &parts.metadata, store, &registration, epoch, continues).await?;
         parts.frontend.process_routes().started.set();
-        headwater_env::fail_point!("start.registered");
+        headwater_node_env::fail_point!("start.registered");
 
         if !wal_store::record(parts, session).await? {
             return Ok(SessionStart::Ended(session));

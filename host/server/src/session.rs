@@ -4,10 +4,10 @@
 //! that went backwards is rejected only if another directory holds the node's highest epoch.
 
 use crate::retries::Retries;
-use headwater_env::Env;
-use headwater_metadata::{Epoch, NodeId, NodeInfo, Register, Rejection, Session, WalFormat};
-use headwater_raft::{Metadata, RegisterError};
-use headwater_store::{Store, StoreError};
+use headwater_node_env::Env;
+use headwater_node_metadata::{Epoch, NodeId, NodeInfo, Register, Rejection, Session, WalFormat};
+use headwater_node_raft::{Metadata, RegisterError};
+use headwater_node_store::{Store, StoreError};
 use std::time::Duration;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);

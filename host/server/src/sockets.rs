@@ -1,7 +1,7 @@
 //! The client and admin sockets. A single node keeps them from one attempt to the next, so that no probe is refused.
 
 use crate::{NodeError, Settings};
-use headwater_env::{BoxFuture, Connection, Env, Listener};
+use headwater_node_env::{BoxFuture, Connection, Env, Listener};
 use headwater_node_http::StartedFlag;
 use std::io;
 use std::net::SocketAddr;

@@ -1,8 +1,8 @@
 //! Store access during startup, which retries through a short outage.
 
 use crate::Components;
-use headwater_env::{Backoff, Env};
-use headwater_store::{Store, StoreError};
+use headwater_node_env::{Backoff, Env};
+use headwater_node_store::{Store, StoreError};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;

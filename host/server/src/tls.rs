@@ -3,8 +3,8 @@
 use crate::config::ConfigError;
 use crate::settings::Settings;
 use clap::Args;
-use headwater_env::task::critical;
-use headwater_env::{Env, Listener};
+use headwater_node_env::task::critical;
+use headwater_node_env::{Env, Listener};
 use headwater_node_tls::{Certificate, Files, PeerMode, Role, https_listener, peer_env};
 use serde::Serialize;
 use std::net::SocketAddr;

@@ -2,10 +2,10 @@
 
 use crate::store_probe::{probe, retry};
 use crate::{Components, NodeError, store_check};
-use headwater_env::Env;
-use headwater_metadata::{Command, Outcome, Session};
+use headwater_node_env::Env;
+use headwater_node_metadata::{Command, Outcome, Session};
+use headwater_node_store::{StoreError, Stores};
 use headwater_node_stream::log::settle;
-use headwater_store::{StoreError, Stores};
 
 /// Returns `stores` with the WAL store at `url`, which is claimed for the cluster if it is empty.
 pub async fn open(env: &Env, stores: &Stores, url: &str, has_log: bool) -> Result<Stores, NodeError> {

@@ -4,9 +4,9 @@
 //! sizes. Prints the rate, the latency and the store requests.
 
 use bytes::Bytes;
-use headwater_env::Env;
-use headwater_metadata::{Epoch, NodeId, Position, Session, StreamEpoch, StreamId, WalFormat};
-use headwater_store::{Record, Store, Wal, WalSettings};
+use headwater_node_env::Env;
+use headwater_node_metadata::{Epoch, NodeId, Position, Session, StreamEpoch, StreamId, WalFormat};
+use headwater_node_store::{Record, Store, Wal, WalSettings};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use crate::error::failure::Failure;
 use crate::metrics::stats::Method;
 use crate::{Pinned, layout};
 use crate::{Store, StoreError};
-use headwater_metadata::{Epoch, NodeId, ObjectKey, Session};
+use headwater_node_metadata::{Epoch, NodeId, ObjectKey, Session};
 use object_store::path::Path;
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use crate::object::reader::damaged;
 use crate::object::{Keys, Object, ReadError, Writer, read_run};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use headwater_metadata::{Run, StreamEpoch, StreamId};
+use headwater_node_metadata::{Run, StreamEpoch, StreamId};
 use tokio::sync::Semaphore;
 
 /// Maximum concurrent run reads across all streams. Each run costs a request, and busy streams keep adding

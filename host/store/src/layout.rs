@@ -2,7 +2,7 @@
 //!
 //! Prefixes end at a path segment boundary, so node 1 never matches the objects of node 10.
 
-use headwater_metadata::{Epoch, LogPoint, NodeId, ObjectKey, Session, WalSeq};
+use headwater_node_metadata::{Epoch, LogPoint, NodeId, ObjectKey, Session, WalSeq};
 use object_store::path::Path;
 
 /// The object that holds the id of the cluster.
@@ -118,7 +118,7 @@ pub fn log_folder(session: Session) -> Path {
 /// The directory of a sealed file WAL.
 pub fn sealed_folder(session: Session) -> Path {
     // Planted bug: see tests/simulation/workloads/planted.rs.
-    headwater_env::fail_point_blocking!("bug.skip_seal", {
+    headwater_node_env::fail_point_blocking!("bug.skip_seal", {
         return log_folder(session);
     });
     Path::from(format!("files/{}/{}.sealed", session.node, session.epoch))

@@ -10,7 +10,7 @@ use crate::wal::{Extent, Record};
 use crate::{Pinned, layout};
 use crate::{Store, StoreError};
 use futures_util::stream::{self, BoxStream, StreamExt};
-use headwater_metadata::{Session, WalFormat, WalSeq};
+use headwater_node_metadata::{Session, WalFormat, WalSeq};
 
 /// One object of a sealed log.
 #[derive(Clone, Debug, PartialEq, Eq)]

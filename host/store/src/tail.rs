@@ -4,7 +4,7 @@
 //! A tail does not track durability. Callers bound their reads.
 
 use bytes::Bytes;
-use headwater_metadata::Position;
+use headwater_node_metadata::Position;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::iter::once;

@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use headwater_env::{Disk, DiskFile, Env, FlushFailed, Folder, Lock};
-use headwater_metadata::{
+use headwater_node_env::{Disk, DiskFile, Env, FlushFailed, Folder, Lock};
+use headwater_node_metadata::{
     Epoch, LogPoint, NodeId, ObjectKey, Position, Session, StreamEpoch, StreamId, WalFormat, WalSeq,
 };
-use headwater_store::recover::{Replayed, replay};
-use headwater_store::testing::{Fault, Faults, Op};
-use headwater_store::wal::seal::seal;
-use headwater_store::{Kind, Record, Store, StoreError, Wal, WalError, WalSettings, collect, layout};
+use headwater_node_store::recover::{Replayed, replay};
+use headwater_node_store::testing::{Fault, Faults, Op};
+use headwater_node_store::wal::seal::seal;
+use headwater_node_store::{Kind, Record, Store, StoreError, Wal, WalError, WalSettings, collect, layout};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};

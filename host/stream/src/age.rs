@@ -4,8 +4,8 @@
 //! follow the oldest only by the tolerance: 10 % of the age limit or 15 s, whichever is more.
 
 use crate::write::checkpoint::RecordMeta;
-use headwater_metadata::version::V16;
-use headwater_metadata::{Run, State, StreamId};
+use headwater_node_metadata::version::V16;
+use headwater_node_metadata::{Run, State, StreamId};
 use std::time::Duration;
 
 /// How far a new run's timestamp may follow its first record. A timely commit stays within this.

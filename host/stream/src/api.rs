@@ -6,7 +6,7 @@
 use crate::quota::{Enforcement, QuotaExceeded};
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
-use headwater_metadata::{CloseOptions, CloseReason, Expiry, NodeId, Position, Retention, StreamId};
+use headwater_node_metadata::{CloseOptions, CloseReason, Expiry, NodeId, Position, Retention, StreamId};
 use headwater_node_protocol::limits::{MAX_FORK_CHAIN, MAX_PRODUCERS};
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Stream counters.
 
-headwater_env::counters! {
+headwater_node_env::counters! {
     /// Counters of the streams of one session.
     Counters, CounterSnapshot {
         /// Appends that were written to the WAL and acknowledged.

@@ -1,10 +1,10 @@
 //! The checks that precede every deletion of stream data.
 
 use crate::log::Log;
-use headwater_env::BoxFuture;
-use headwater_metadata::LogPoint;
-use headwater_raft::BoxError;
-use headwater_store::{Pinned, Store};
+use headwater_node_env::BoxFuture;
+use headwater_node_metadata::LogPoint;
+use headwater_node_raft::BoxError;
+use headwater_node_store::{Pinned, Store};
 use std::sync::Arc;
 
 /// Fails unless the archive in the store reaches an index. A database can lose what was archived.

@@ -58,14 +58,14 @@ pub use traffic::{CountedReader, Flow, FlowKey, TRAFFIC_WINDOW};
 pub use write::uncommitted::DurableEnd;
 pub use write::{checkpoint, tail};
 
-use headwater_env::task::spawn_critical;
-use headwater_env::{BoxFuture, Env, add};
-use headwater_metadata::decision::PlacementCause;
-use headwater_metadata::{Digest, Interest, NodeId, Position, Session, StreamId};
-use headwater_store::cache::BlockCache;
-use headwater_store::object::{CheckpointReader, Keys};
-use headwater_store::tail::TailBudget;
-use headwater_store::{Budget, Stores, Wal};
+use headwater_node_env::task::spawn_critical;
+use headwater_node_env::{BoxFuture, Env, add};
+use headwater_node_metadata::decision::PlacementCause;
+use headwater_node_metadata::{Digest, Interest, NodeId, Position, Session, StreamId};
+use headwater_node_store::cache::BlockCache;
+use headwater_node_store::object::{CheckpointReader, Keys};
+use headwater_node_store::tail::TailBudget;
+use headwater_node_store::{Budget, Stores, Wal};
 use lifecycle::acquire::Openers;
 use lifecycle::evict::Evictor;
 use lifecycle::idle::IdleRelease;
@@ -501,7 +501,7 @@ impl Inner {
         loop {
             let version = self.log.view().version();
             self.wal.set_cluster_version(version);
-            if version == headwater_metadata::version::LATEST {
+            if version == headwater_node_metadata::version::LATEST {
                 return;
             }
             tokio::select! {

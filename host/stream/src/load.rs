@@ -5,7 +5,7 @@
 
 use crate::Streams;
 use crate::traffic::Interval;
-use headwater_metadata::{Load, StreamId};
+use headwater_node_metadata::{Load, StreamId};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::time::Duration;

@@ -4,13 +4,13 @@
 //! and a session's entries apply in order, so a retry is harmless and completes after the first attempt is
 //! reflected in the local view. Callers must check the view, not just the response.
 
-use headwater_env::{Backoff, Env};
-use headwater_metadata::{Command, Outcome};
-use headwater_raft::{NoQuorum, ProposeError};
+use headwater_node_env::{Backoff, Env};
+use headwater_node_metadata::{Command, Outcome};
+use headwater_node_raft::{NoQuorum, ProposeError};
 use std::time::Duration;
 
 #[doc(inline)]
-pub use headwater_raft::Log;
+pub use headwater_node_raft::Log;
 
 /// Runs `operation`, and cancels it if the quorum is found to be lost after `grace`. It may still take effect.
 pub async fn unless_no_quorum<T>(

@@ -3,12 +3,12 @@
 //! An append reads and increments a counter of each prefix that limits it. A background task keeps those counters
 //! in step with the metadata.
 
-pub use headwater_metadata::tenant::{QuotaExceeded, Resource};
+pub use headwater_node_metadata::tenant::{QuotaExceeded, Resource};
 
 use crate::{Inner, Streams};
-use headwater_metadata::tenant::Quota;
-use headwater_metadata::{Digest, View, canonical_name};
-use headwater_raft::Log;
+use headwater_node_metadata::tenant::Quota;
+use headwater_node_metadata::{Digest, View, canonical_name};
+use headwater_node_raft::Log;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -8,8 +8,8 @@ use crate::open::{Ended, OpenStream, Phase};
 use crate::traffic::Table;
 use crate::write::schedule::CommitSignal;
 use crate::write::uncommitted::UncommittedEnds;
-use headwater_metadata::{StreamId, WalSeq};
-use headwater_store::wal::Record;
+use headwater_node_metadata::{StreamId, WalSeq};
+use headwater_node_store::wal::Record;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -67,7 +67,7 @@ impl Registry {
             self.len.fetch_add(1, Ordering::Relaxed);
             return;
         };
-        headwater_env::invariant!(
+        headwater_node_env::invariant!(
             replaced.epoch <= epoch,
             "stream {} has gone back from epoch {} to {epoch}",
             replaced.id,
@@ -182,7 +182,7 @@ impl Drop for OpenSlot {
     }
 }
 
-impl headwater_store::Sink for Registry {
+impl headwater_node_store::Sink for Registry {
     fn durable(&self, _seq: WalSeq, records: &[Record]) {
         let mut bytes = 0;
         for record in records {

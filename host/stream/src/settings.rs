@@ -1,7 +1,7 @@
 //! Stream engine settings.
 
 use headwater_node_protocol::limits::{MAX_UNCOMMITTED, REQUEST_TIMEOUT};
-use headwater_store::wal::WalSettings;
+use headwater_node_store::wal::WalSettings;
 use std::time::Duration;
 
 /// Settings of the streams of a node.

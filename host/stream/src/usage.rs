@@ -3,7 +3,7 @@
 
 use crate::open::OpenStream;
 use crate::traffic::Meter;
-use headwater_env::Clock;
+use headwater_node_env::Clock;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};

@@ -1,6 +1,6 @@
 //! Measures the data that subscriptions have not acknowledged, for operators. Pure.
 
-use headwater_metadata::{Position, StreamId, Subscription, SubscriptionId, View};
+use headwater_node_metadata::{Position, StreamId, Subscription, SubscriptionId, View};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -79,8 +79,8 @@ fn sum(
 mod tests {
     use super::*;
     use crate::cluster::tests::{ME, woken};
-    use headwater_metadata::testing::three;
-    use headwater_metadata::{Command, ObjectKey, Run, StreamEpoch, StreamRun, WalSeq};
+    use headwater_node_metadata::testing::three;
+    use headwater_node_metadata::{Command, ObjectKey, Run, StreamEpoch, StreamRun, WalSeq};
 
     #[test]
     fn committed_and_uncommitted_data_counts_once_up_to_a_limit() {

@@ -4,11 +4,11 @@ use super::keys::Key;
 use super::plan::MAX_WAKE_TAILS;
 use super::{Inner, MAX_TAILS, RequestError, ends};
 use futures_util::future::join_all;
-use headwater_env::{BoxFuture, count};
-use headwater_metadata::*;
+use headwater_node_env::{BoxFuture, count};
+use headwater_node_metadata::*;
 use headwater_node_peer as peer;
 use headwater_node_protocol::offset;
-use headwater_raft::ProposeError;
+use headwater_node_raft::ProposeError;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -193,7 +193,7 @@ pub(super) fn positions(
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use headwater_metadata::testing::*;
+    use headwater_node_metadata::testing::*;
 
     /// A subscription to `/jobs/*` and `/linked`, with a wake.
     pub fn woken(cluster: &mut Cluster, cause: StreamId) -> SubscriptionId {

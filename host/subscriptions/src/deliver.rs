@@ -8,9 +8,9 @@ use super::cluster::unread;
 use super::webhook::SendError;
 use super::{Inner, MAX_WAKE_STREAMS, WAKE_METHOD, shown};
 use bytes::Bytes;
-use headwater_env::{count, fail_point};
-use headwater_metadata::decision::PlacementCause;
-use headwater_metadata::*;
+use headwater_node_env::{count, fail_point};
+use headwater_node_metadata::decision::PlacementCause;
+use headwater_node_metadata::*;
 use headwater_node_protocol::media::is_json;
 use headwater_node_stream::quota::Enforcement;
 use headwater_node_stream::{Append, StreamError, Streams, log};
@@ -353,7 +353,7 @@ mod tests {
         assert!(refused(SubscriptionError::NotFollowed(StreamId(1))));
         assert!(!refused(SubscriptionError::Fenced { generation: 2 }));
         assert!(!refused(SubscriptionError::Missing));
-        let idle = headwater_metadata::Answer::Subscribed(Subscribed::Idle);
+        let idle = headwater_node_metadata::Answer::Subscribed(Subscribed::Idle);
         assert!(!wake_still_pending(&Outcome::Applied(idle)));
     }
 

@@ -1,6 +1,6 @@
 //! Remembers why each subscription's last wake failed on this node. The metadata has only the number of failures.
 
-use headwater_metadata::{Delivery, Subscription, SubscriptionId};
+use headwater_node_metadata::{Delivery, Subscription, SubscriptionId};
 use headwater_node_peer::WakeError;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

@@ -10,8 +10,8 @@ use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use headwater_env::Env;
-use headwater_metadata::{SigningKey, SubscriptionId, View};
+use headwater_node_env::Env;
+use headwater_node_metadata::{SigningKey, SubscriptionId, View};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -244,16 +244,16 @@ pub fn published(view: &View) -> Value {
 /// The key's thumbprint (RFC 7638): its required members in order.
 fn id(public: &[u8; 32]) -> String {
     let members = format!(r#"{{"crv":"Ed25519","kty":"OKP","x":"{}"}}"#, URL_SAFE_NO_PAD.encode(public));
-    format!("ds_{}", URL_SAFE_NO_PAD.encode(headwater_metadata::sha256(members.as_bytes()).0))
+    format!("ds_{}", URL_SAFE_NO_PAD.encode(headwater_node_metadata::sha256(members.as_bytes()).0))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use aws_lc_rs::signature::{ED25519, UnparsedPublicKey};
-    use headwater_env::sim::World;
-    use headwater_metadata::testing::{session, three};
-    use headwater_metadata::{Command, Subscribe};
+    use headwater_node_env::sim::World;
+    use headwater_node_metadata::testing::{session, three};
+    use headwater_node_metadata::{Command, Subscribe};
 
     /// A view with these keys.
     fn view(keys: &[SigningKey]) -> View {

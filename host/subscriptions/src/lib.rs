@@ -31,8 +31,8 @@ pub use keys::BadToken;
 use arc_swap::ArcSwapOption;
 use cluster::{awaits_recovery, positions, unread};
 use errors::LastErrors;
-use headwater_env::{Env, count};
-use headwater_metadata::*;
+use headwater_node_env::{Env, count};
+use headwater_node_metadata::*;
 use headwater_node_peer::{Peers, WakeError};
 use headwater_node_stream::{Log, Streams};
 use keys::Keyring;
@@ -52,7 +52,7 @@ const MAX_TAILS: usize = 20_000;
 /// Maximum streams listed in a wake. Pending streams come first, and omitted ones trigger another wake.
 const MAX_WAKE_STREAMS: usize = 1_000;
 
-headwater_env::counters! {
+headwater_node_env::counters! {
     /// Subscription counters of a node.
     Counters, CounterSnapshot {
         /// Subscription wakes that this node issued.

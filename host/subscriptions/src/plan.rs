@@ -5,7 +5,7 @@
 //! - On the leader, handle the rest: data known only to the metadata, lost workers, and wakes of ended
 //!   sessions.
 
-use headwater_metadata::{Position, Session, StreamId, Subscription, SubscriptionId, Tails, View};
+use headwater_node_metadata::{Position, Session, StreamId, Subscription, SubscriptionId, Tails, View};
 use headwater_node_stream::DurableEnd;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,8 @@
 //! Tests of wake planning.
 
 use super::*;
-use headwater_metadata::testing::*;
-use headwater_metadata::*;
+use headwater_node_metadata::testing::*;
+use headwater_node_metadata::*;
 
 /// A subscription to everything, created by the first node.
 fn subscribe(cluster: &mut Cluster, name: &str) -> SubscriptionId {

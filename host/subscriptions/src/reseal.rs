@@ -4,8 +4,8 @@
 //! use any copy that they can decrypt, so those with the secrets in opposite order do not undo each other's work.
 
 use super::{RequestError, Subscriptions};
-use headwater_env::BoxFuture;
-use headwater_metadata::Subscribe;
+use headwater_node_env::BoxFuture;
+use headwater_node_metadata::Subscribe;
 use std::time::Duration;
 
 /// Another node may create the first key at any time.

@@ -7,8 +7,8 @@
 use super::plan::{Action, Planner};
 use super::slots::Slots;
 use super::{Inner, RequestError, errors};
-use headwater_env::count;
-use headwater_metadata::{Subscribe, SubscriptionId, Tails};
+use headwater_node_env::count;
+use headwater_node_metadata::{Subscribe, SubscriptionId, Tails};
 use headwater_node_stream::Streams;
 use std::collections::BTreeSet;
 use std::sync::Arc;

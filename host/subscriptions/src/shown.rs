@@ -1,6 +1,6 @@
 //! The representation of a subscription for clients and workers: streams, offsets and URLs. Pure.
 
-use headwater_metadata::{Origin, Position, Stream, StreamId, Subscription, Tails, View};
+use headwater_node_metadata::{Origin, Position, Stream, StreamId, Subscription, Tails, View};
 use headwater_node_protocol::offset::{self, Lineage};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
@@ -145,8 +145,8 @@ pub fn keys_url(base: &str, root: &str) -> String {
 mod tests {
     use super::*;
     use crate::cluster::tests::{ME, woken};
-    use headwater_metadata::testing::three;
-    use headwater_metadata::*;
+    use headwater_node_metadata::testing::three;
+    use headwater_node_metadata::*;
 
     /// Otherwise a worker with many busy streams is woken repeatedly for streams it is never shown.
     #[test]

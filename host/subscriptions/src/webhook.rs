@@ -5,7 +5,7 @@
 
 use super::address::{self, Forbidden, Target};
 use bytes::{Bytes, BytesMut};
-use headwater_env::{Connection, Env};
+use headwater_node_env::{Connection, Env};
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -148,8 +148,8 @@ async fn read_body(mut body: Incoming) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_env::sim::World;
-    use headwater_env::{BoxFuture, Listener, Net};
+    use headwater_node_env::sim::World;
+    use headwater_node_env::{BoxFuture, Listener, Net};
     use parking_lot::Mutex;
     use std::sync::Arc;
 

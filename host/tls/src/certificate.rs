@@ -7,7 +7,7 @@ use crate::config::{Config, Contents, Files, Role};
 use crate::validity::show_time;
 use anyhow::Result;
 use arc_swap::ArcSwap;
-use headwater_env::{BoxFuture, Env, count};
+use headwater_node_env::{BoxFuture, Env, count};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};

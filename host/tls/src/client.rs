@@ -2,7 +2,7 @@
 
 use crate::Certificate;
 use crate::handshake::{Opening, TlsListener};
-use headwater_env::{Connection, Listener};
+use headwater_node_env::{Connection, Listener};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;

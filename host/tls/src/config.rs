@@ -3,7 +3,7 @@
 use crate::pem::PemFile;
 use crate::validity::Validity;
 use anyhow::{Context, Result, anyhow};
-use headwater_env::{Clock, Env};
+use headwater_node_env::{Clock, Env};
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -4,7 +4,7 @@
 //! connection's own task, counts against the connection limit and shares the timeout of the first request.
 
 use crate::Certificate;
-use headwater_env::{BoxFuture, Connection, Listener, count};
+use headwater_node_env::{BoxFuture, Connection, Listener, count};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;

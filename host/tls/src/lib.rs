@@ -1,6 +1,6 @@
 //! TLS for the client, admin and peer listeners.
 //!
-//! It wraps the [`Listener`](headwater_env::Listener) and [`Net`](headwater_env::Net) of an environment, so the
+//! It wraps the [`Listener`](headwater_node_env::Listener) and [`Net`](headwater_node_env::Net) of an environment, so the
 //! HTTP and Raft code sees ordinary connections.
 //!
 //! - `pem`, `validity`, `config`: turn files into validated rustls configurations

@@ -3,7 +3,7 @@
 use crate::Certificate;
 use crate::config::server_name;
 use crate::handshake::{Opening, PlaintextHandler, TlsListener};
-use headwater_env::{BoxFuture, Connection, Env, Listener, Net};
+use headwater_node_env::{BoxFuture, Connection, Env, Listener, Net};
 use headwater_node_transport::{HandshakeError, reject_plaintext};
 use serde::Serialize;
 use std::io;

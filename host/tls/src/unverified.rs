@@ -4,7 +4,7 @@
 //! certificate's file would fail during a renewal.
 
 use crate::config::server_name;
-use headwater_env::{BoxFuture, Connection, Env, Listener, Net};
+use headwater_node_env::{BoxFuture, Connection, Env, Listener, Net};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

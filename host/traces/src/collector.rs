@@ -2,7 +2,7 @@
 
 use crate::variables;
 use bytes::Bytes;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use http::{Request, Response};
 use opentelemetry_http::{HttpClient, HttpError};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;

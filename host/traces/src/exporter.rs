@@ -3,8 +3,8 @@
 use crate::collector::{Collector, Endpoint};
 use crate::queue::Queue;
 use anyhow::Result;
-use headwater_env::task::critical;
-use headwater_env::{BoxFuture, Env, add};
+use headwater_node_env::task::critical;
+use headwater_node_env::{BoxFuture, Env, add};
 use opentelemetry_otlp::{Protocol, RetryPolicy, SpanExporter, WithExportConfig, WithHttpConfig};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::SpanExporter as _;

@@ -17,7 +17,7 @@ pub use exporter::Exporter;
 pub use span::RequestSpan;
 pub use tracer::Tracer;
 
-headwater_env::counters! {
+headwater_node_env::counters! {
     /// Trace counters of a node. Field names are metric names.
     Counters, CounterSnapshot {
         /// Spans that the trace collector accepted.

@@ -3,7 +3,7 @@
 //! It replaces the SDK's batch processor, which runs on its own thread and blocks at shutdown.
 
 use crate::Counters;
-use headwater_env::count;
+use headwater_node_env::count;
 use opentelemetry::Context;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{Span, SpanData, SpanProcessor};

@@ -3,8 +3,8 @@
 use crate::queue::{Processor, Queue};
 use crate::{CounterSnapshot, Endpoint, Exporter, RequestSpan, variables};
 use anyhow::{Context, Result};
-use headwater_env::{Entropy, Env};
-use headwater_metadata::NodeId;
+use headwater_node_env::{Entropy, Env};
+use headwater_node_metadata::NodeId;
 use http::{HeaderValue, request};
 use opentelemetry::trace::{SpanId, TraceId, TracerProvider};
 use opentelemetry_sdk::trace::{IdGenerator, Sampler, SdkTracer, SdkTracerProvider};

@@ -1,6 +1,6 @@
 //! The standard `OTEL_*` variables that the libraries do not apply for us.
 
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use opentelemetry::KeyValue;
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::resource::{EnvResourceDetector, ResourceDetector, TelemetryResourceDetector};

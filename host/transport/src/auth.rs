@@ -4,7 +4,7 @@
 
 use crate::format_version::FormatVersion;
 use crate::settings::{ClusterId, Identity, Settings};
-use headwater_metadata::version::{V14, from_protocol, to_protocol};
+use headwater_node_metadata::version::{V14, from_protocol, to_protocol};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
@@ -182,7 +182,7 @@ fn sender(text: &str) -> Option<Sender> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_metadata::version::LATEST;
+    use headwater_node_metadata::version::LATEST;
 
     fn with_version(cluster: u128, secret: &[u8], member: u64, process: u64, max_version: u32) -> Auth {
         let identity = Identity { cluster: ClusterId(cluster), member, process, max_version };

@@ -2,8 +2,8 @@
 //! wins.
 
 use crate::counters::Counters;
-use headwater_env::count;
-use headwater_metadata::{NodeId, Session};
+use headwater_node_env::count;
+use headwater_node_metadata::{NodeId, Session};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Transport counters. They are exported with the Raft counters, as `headwater_raft_*` metrics.
 
-headwater_env::counters! {
+headwater_node_env::counters! {
     /// Counters of one transport.
     Counters, CounterSnapshot {
         /// Connection attempts.

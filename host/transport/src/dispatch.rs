@@ -4,7 +4,7 @@ use crate::auth::Sender;
 use crate::counters::Counters;
 use crate::message::{Body, FORWARD_PREFIX, RPC_METHOD, reject};
 use arc_swap::ArcSwapOption;
-use headwater_env::{BoxFuture, count};
+use headwater_node_env::{BoxFuture, count};
 use http::{Request, Response, StatusCode, Uri};
 use hyper::body::Incoming;
 use std::future::ready;
@@ -77,9 +77,9 @@ fn forwarded_target(uri: &Uri) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use crate::*;
-    use headwater_env::sim::World;
-    use headwater_metadata::NodeId;
-    use headwater_metadata::version::LATEST;
+    use headwater_node_env::sim::World;
+    use headwater_node_metadata::NodeId;
+    use headwater_node_metadata::version::LATEST;
     use http::Method;
     use http_body_util::BodyExt;
 

@@ -1,6 +1,6 @@
 //! The error of an outgoing request.
 
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 
 /// Why a peer request failed.
 #[derive(Debug, thiserror::Error)]

@@ -4,7 +4,7 @@
 //! upgrade. It is raised before any such data enters the process: by the log's stamp, by a state that is
 //! loaded or applied, and by a peer request in a newer protocol.
 
-use headwater_metadata::version::{LATEST, V14};
+use headwater_node_metadata::version::{LATEST, V14};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 

@@ -42,7 +42,7 @@ use auth::Auth;
 use bytes::Bytes;
 use counters::Counters;
 use dispatch::Handlers;
-use headwater_env::{BoxFuture, Env, Listener};
+use headwater_node_env::{BoxFuture, Env, Listener};
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use pool::Pool;

@@ -1,7 +1,7 @@
 //! What the peer protocol says about TLS. The encryption itself is part of the node's network.
 
 use crate::message::reject;
-use headwater_env::{BoxFuture, Connection};
+use headwater_node_env::{BoxFuture, Connection};
 use http::StatusCode;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;

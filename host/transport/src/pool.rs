@@ -11,7 +11,7 @@ use crate::message::{
 };
 use crate::severable::Severable;
 use bytes::Bytes;
-use headwater_env::{Env, count};
+use headwater_node_env::{Env, count};
 use http::{Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
@@ -299,8 +299,8 @@ fn uri(address: &str, path: &str) -> Result<Uri, String> {
 mod tests {
     use super::*;
     use crate::settings::{ClusterId, Identity, Settings};
-    use headwater_env::sim::World;
-    use headwater_metadata::version::LATEST;
+    use headwater_node_env::sim::World;
+    use headwater_node_metadata::version::LATEST;
 
     /// Raft cancels a vote request just before the request's own timeout.
     /// Cases: RFT-06.

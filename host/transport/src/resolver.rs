@@ -1,6 +1,6 @@
 //! Resolves the names of peers, and keeps reaching them while DNS fails, hangs or returns old addresses.
 
-use headwater_env::{BoxFuture, Connection, Env, Listener, Net};
+use headwater_node_env::{BoxFuture, Connection, Env, Listener, Net};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;

@@ -7,7 +7,7 @@ use crate::executor::Executor;
 use crate::message::{
     Body, CONNECTION_WINDOW, MAX_FRAME_BYTES, MAX_HEADER_BYTES, NonEmpty, STREAM_WINDOW, reject,
 };
-use headwater_env::{Connection, Env, Listener, LogBudget, LogLimit, count};
+use headwater_node_env::{Connection, Env, Listener, LogBudget, LogLimit, count};
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::server::conn::http2;

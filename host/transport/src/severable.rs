@@ -1,6 +1,6 @@
 //! A connection that can be closed from outside, although it has requests in flight.
 
-use headwater_env::{BoxFuture, Connection};
+use headwater_node_env::{BoxFuture, Connection};
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -14,29 +14,33 @@ const LAYERS: &[(&str, &str)] = &[
     ("client", ""),
     ("policy", ""),
     ("transport", ""),
-    ("engine", ""),
-    ("raft", "engine transport"),
+    ("metadata-disk", ""),
+    ("raft", "metadata-disk transport"),
     ("store", ""),
     ("protocol", ""),
-    ("api", "protocol"),
+    ("admin-api", "protocol"),
     ("outbound", "client"),
     ("traces", "outbound"),
     ("tls", "transport"),
-    ("archive", "engine raft store"),
+    ("archive", "metadata-disk raft store"),
     ("stream", "protocol raft store"),
-    ("recovery", "archive raft store stream"),
+    ("restore", "archive raft store stream"),
     ("auth", "outbound protocol raft"),
     ("peer", "policy protocol raft stream transport"),
     ("subscriptions", "outbound peer protocol raft stream transport"),
-    ("control", "api peer policy raft store stream"),
-    ("http", "api auth peer policy protocol raft store stream subscriptions traces transport"),
-    ("admin", "api auth control http peer policy protocol raft store stream subscriptions tls transport"),
+    ("control", "admin-api peer policy raft store stream"),
+    ("rehearsal", "admin-api control peer policy"),
+    ("http", "admin-api auth peer policy protocol raft store stream subscriptions traces transport"),
+    (
+        "admin",
+        "admin-api auth control http peer policy protocol raft rehearsal store stream subscriptions tls transport",
+    ),
     (
         "server",
-        "admin api archive auth control http peer policy protocol raft recovery store stream subscriptions tls traces \
+        "admin admin-api archive auth control http peer policy protocol raft restore store stream subscriptions tls traces \
          transport",
     ),
-    ("cli", "api client control policy protocol recovery server store tls"),
+    ("cli", "admin-api client policy protocol restore rehearsal server store tls"),
 ];
 
 /// The crates that every layer may use. They use no other host crate.

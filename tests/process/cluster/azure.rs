@@ -2,12 +2,12 @@
 
 use super::backup::migrate;
 use anyhow::{Context, ensure};
-use headwater_env::Env;
 use headwater_harness::azurite::{Azurite, STORE_URL, signature};
 use headwater_harness::{Client, Cluster, eventually, placed_stream, reads_everywhere, run};
-use headwater_metadata::{Epoch, NodeId, Position, Session, StreamEpoch, StreamId};
-use headwater_store::Store;
-use headwater_store::object::{self, Keys, Writer};
+use headwater_node_env::Env;
+use headwater_node_metadata::{Epoch, NodeId, Position, Session, StreamEpoch, StreamId};
+use headwater_node_store::Store;
+use headwater_node_store::object::{self, Keys, Writer};
 use std::collections::BTreeMap;
 use tokio::process::Command;
 

@@ -1,9 +1,9 @@
 //! After `headwater purge --wait`, no file and no row holds deleted bytes.
 
 use anyhow::{Context, Result, ensure};
-use headwater_env::Env;
 use headwater_harness::postgres::Postgres;
 use headwater_harness::{Cluster, files_below, placed_stream, reads_everywhere, run, transfer};
+use headwater_node_env::Env;
 use std::fs;
 
 const BINARY: &str = "application/octet-stream";

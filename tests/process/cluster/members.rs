@@ -1,5 +1,5 @@
 //! Membership over a cluster's life: replacing dead nodes, restarting with new addresses, and internal errors.
-//! Partitions and slow links are tested on simulated time, in `tests/raft` and `tests/simulation`.
+//! Partitions and slow links are tested on simulated time, in `tests/simulation/raft` and `tests/simulation`.
 
 use anyhow::{Context, Result, ensure};
 use headwater_harness::load::{Load, Shape};

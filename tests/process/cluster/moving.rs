@@ -2,10 +2,10 @@
 
 use super::backup::headwater;
 use anyhow::{Context, Result, ensure};
-use headwater_env::Env;
 use headwater_harness::minio::{Minio, STORE_URL};
 use headwater_harness::{Cluster, Node, eventually, placed_stream, reads_everywhere, run};
-use headwater_store::Store;
+use headwater_node_env::Env;
+use headwater_node_store::Store;
 use object_store::path::Path;
 
 const NEW_URL: &str = "s3://headwater/moved";

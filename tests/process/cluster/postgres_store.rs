@@ -4,12 +4,12 @@ use anyhow::{Context, Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
-use headwater_env::Env;
 use headwater_harness::postgres::{PASSWORD, PgBouncer, Postgres, url_at};
 use headwater_harness::tls::{Authority, Identity};
 use headwater_harness::{eventually, ports, run};
-use headwater_metadata::{NodeId, WalStore};
-use headwater_store::{Store, StoreError, Stores};
+use headwater_node_env::Env;
+use headwater_node_metadata::{NodeId, WalStore};
+use headwater_node_store::{Store, StoreError, Stores};
 use object_store::path::Path;
 use object_store::{GetOptions, GetRange, ObjectStoreExt, PutMode};
 use std::fs;
@@ -21,7 +21,7 @@ fn open_with(url: &str, variables: &[(&str, &str)]) -> Result<Store> {
     let variables = variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned()));
     let store = Store::open_with(url, Env::real(), variables)?;
     // These tests count statements and connections.
-    headwater_store::testing::allow_hedges(&store, false);
+    headwater_node_store::testing::allow_hedges(&store, false);
     Ok(store)
 }
 

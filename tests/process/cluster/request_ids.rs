@@ -6,7 +6,7 @@ use headwater_harness::{Cluster, eventually, run};
 #[test]
 fn every_involved_node_logs_the_request_id() {
     run(async {
-        let log = "info,headwater_node=debug,headwater_raft=debug";
+        let log = "info,headwater_node=debug";
         let cluster = headwater_harness::cluster!().slow_eviction().env("HEADWATER_LOG", log).start().await?;
         let (mut redirected, mut led) = (0, 0);
         for number in 0..6 {

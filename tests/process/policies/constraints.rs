@@ -9,7 +9,7 @@ use std::path::PathBuf;
 const RULES: &str = "[[place]]\nprefix = \"/gpu/\"\nrequire = { kind = \"gpu\" }\n";
 
 async fn start(gpu_nodes: &[&str]) -> Result<Cluster> {
-    let log = "info,openraft=off,headwater_raft::propose=debug";
+    let log = "info,openraft=off,headwater_node_raft::propose=debug";
     let cluster = headwater_harness::cluster!().slow_eviction().env("HEADWATER_LOG", log).start().await?;
     let (node, config) = (cluster.node(1), cluster.dir().join("rules.toml"));
     std::fs::write(&config, RULES)?;

@@ -63,7 +63,7 @@ fn a_pipeline_deploys_past_the_storage_limit_and_can_roll_back() {
                 ensure!(printed.contains("to make room") == makes_room, "version {number}: {printed}");
             }
             let active = cluster.node(1).command(&["policy", "rollback"]).await?;
-            assert_eq!(active.trim(), headwater_policy::digest_of(&version(3)?).to_string());
+            assert_eq!(active.trim(), headwater_node_policy::digest_of(&version(3)?).to_string());
             is_done.set(true);
             Ok(())
         };

@@ -1,18 +1,18 @@
 //! Builds policies with `jco`. Compiling one takes seconds, so a single component serves all cases.
 
 use anyhow::{Context, Result, ensure};
-use headwater_env::Env;
 use headwater_harness::{placed_stream, run};
-use headwater_metadata::decision::Config;
-use headwater_policy::scenario::Suite;
-use headwater_policy::{Loaded, check};
+use headwater_node_env::Env;
+use headwater_node_metadata::decision::Config;
+use headwater_node_policy::scenario::Suite;
+use headwater_node_policy::{Loaded, check};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_headwater");
 /// What `npm install` creates from the template's lock file.
-const NODE_MODULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/host/cli/typescript/node_modules");
+const NODE_MODULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/guest/sdk-typescript/node_modules");
 
 /// Replaces `place` in the template's definition.
 const ADDITIONS: &str = r#"
@@ -158,7 +158,7 @@ fn rebuild_elsewhere(project: &Path) -> Result<()> {
     let copy = new_project(&parent)?;
     fs::copy(project.join("src/policy.ts"), copy.join("src/policy.ts"))?;
     let report = output(build(&copy).env("TZ", "Asia/Tokyo"), 0)?;
-    let digest = headwater_policy::digest_of(&fs::read(project.join("rooms.wasm"))?).to_string();
+    let digest = headwater_node_policy::digest_of(&fs::read(project.join("rooms.wasm"))?).to_string();
     ensure!(report.contains(&digest), "the first build was {digest}, but the second is {report}");
     Ok(())
 }

@@ -20,7 +20,7 @@ async fn http(node: &Node, what: &str) -> Result<f64> {
 fn declared_lengths_reserve_no_memory() {
     const MANY: usize = 1_100;
     // This process also needs a descriptor for each connection.
-    headwater_env::open_files();
+    headwater_node_env::open_files();
     run(async {
         let cluster = headwater_harness::cluster!().slow_eviction().nodes(1).start().await?;
         let node = cluster.node(1);

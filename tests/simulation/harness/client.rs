@@ -6,10 +6,10 @@
 use super::{ADMIN_PORT, CLIENT_PORT, Cluster, sleep_ms};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use headwater_env::Connection;
-use headwater_env::sim::World;
 use headwater_harness::raw::Raw;
 use headwater_harness::{Client, eventually};
+use headwater_node_env::Connection;
+use headwater_node_env::sim::World;
 use http::header::HOST;
 use http::{HeaderMap, Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full};

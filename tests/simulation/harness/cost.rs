@@ -1,6 +1,6 @@
 //! Counts the allocations and clock reads of the simulated processes on this thread.
 
-use headwater_env::{BoxFuture, Clock};
+use headwater_node_env::{BoxFuture, Clock};
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;

@@ -1,7 +1,7 @@
 //! Name servers whose answers differ between machines.
 
 use super::{Cluster, machine};
-use headwater_env::{BoxFuture, Connection, Listener, Net};
+use headwater_node_env::{BoxFuture, Connection, Listener, Net};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};

@@ -1,6 +1,6 @@
 //! A clock that runs fast or slow.
 
-use headwater_env::{BoxFuture, Clock};
+use headwater_node_env::{BoxFuture, Clock};
 use std::sync::Arc;
 use std::time::Duration;
 

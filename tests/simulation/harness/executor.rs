@@ -7,7 +7,7 @@
 
 use super::{cost, sleep_ms, system_clock};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use headwater_env::faults::Scope;
+use headwater_node_env::faults::Scope;
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Once};

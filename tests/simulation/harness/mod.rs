@@ -51,16 +51,16 @@ pub use writer::Writer;
 
 use drift::DriftingClock;
 use executor::Process;
-use headwater_env::sim::World;
-use headwater_env::{Env, faults};
 use headwater_harness::chaos::Random;
-use headwater_metadata::{Command, Digest, Needs, NodeId, Outcome};
-use headwater_node_api::{Exit, Phase};
+use headwater_node_admin_api::{Exit, Phase};
+use headwater_node_env::sim::World;
+use headwater_node_env::{Env, faults};
+use headwater_node_metadata::{Command, Digest, Needs, NodeId, Outcome};
 use headwater_node_peer::{ClusterPeers, ForwardBody, Peers};
 use headwater_node_server::secret::Variables;
 use headwater_node_server::{Components, NodeError, Settings};
-use headwater_store::Stores;
-use headwater_store::testing::Faults;
+use headwater_node_store::Stores;
+use headwater_node_store::testing::Faults;
 use object_store::memory::InMemory;
 use remote_store::RemoteStore;
 use std::collections::{BTreeMap, BTreeSet};
@@ -449,7 +449,7 @@ impl Cluster {
 
     /// Uploads and activates a policy without validating it.
     pub async fn activate(&self, node: u64, name: &str, component: &'static [u8]) -> Digest {
-        let policy = headwater_policy::digest_of(component);
+        let policy = headwater_node_policy::digest_of(component);
         let put = Command::PutPolicy {
             name: name.into(),
             version: "0.1.0".into(),
@@ -473,7 +473,7 @@ impl Cluster {
 
     /// The node that has the stream open.
     pub fn owner(&self, seen_by: u64, path: &str) -> Option<u64> {
-        use headwater_metadata::Ownership::Opened;
+        use headwater_node_metadata::Ownership::Opened;
         match self.parts(seen_by).metadata.view().stream_by_name(path)?.ownership {
             Opened(session) => Some(session.node.0),
             _ => None,

@@ -2,8 +2,8 @@
 
 use super::{Cluster, StoreLink, machine, sleep_ms, until};
 use anyhow::{Context, Result, ensure};
-use headwater_env::sim::Firewall;
-use headwater_metadata::NodeId;
+use headwater_node_env::sim::Firewall;
+use headwater_node_metadata::NodeId;
 use http::Method;
 use std::time::Duration;
 use tokio::task::JoinSet;

@@ -3,8 +3,8 @@
 use super::{Cluster, machine, operator, sleep_ms, until};
 use anyhow::{Result, ensure};
 use headwater_harness::eventually;
-use headwater_metadata::Session;
-use headwater_node_api::Phase;
+use headwater_node_admin_api::Phase;
+use headwater_node_metadata::Session;
 use headwater_node_server::Settings;
 use std::time::Duration;
 

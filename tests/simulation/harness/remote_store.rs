@@ -6,8 +6,8 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
-use headwater_env::sim::World;
 use headwater_harness::chaos::Random;
+use headwater_node_env::sim::World;
 use object_store::path::Path;
 use object_store::{
     CopyOptions, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,

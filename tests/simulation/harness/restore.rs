@@ -5,9 +5,9 @@ use super::{Cluster, machine, sleep_ms};
 use anyhow::Result;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
-use headwater_metadata::NodeId;
-use headwater_node_recovery::{Loss, Restore, RestoreOptions};
-use headwater_store::testing::Op;
+use headwater_node_metadata::NodeId;
+use headwater_node_restore::{Loss, Restore, RestoreOptions};
+use headwater_node_store::testing::Op;
 use object_store::{ObjectStore, ObjectStoreExt};
 use std::collections::BTreeMap;
 

@@ -2,9 +2,9 @@
 
 use super::{Cluster, Wal};
 use futures_util::TryStreamExt;
-use headwater_env::sim::SHARED_MOUNT;
-use headwater_env::{Disk, Env};
-use headwater_store::{Kind, Store};
+use headwater_node_env::sim::SHARED_MOUNT;
+use headwater_node_env::{Disk, Env};
+use headwater_node_store::{Kind, Store};
 use object_store::ObjectStore;
 use object_store::memory::InMemory;
 use std::path::{Path, PathBuf};

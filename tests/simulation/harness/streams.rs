@@ -2,9 +2,9 @@
 
 use super::{CLIENT_PORT, Cluster, NODES, Writer, client_url, retry, url};
 use anyhow::{Result, ensure};
-use headwater_env::Connection;
 use headwater_harness::load::{Load, Shape};
 use headwater_harness::sse::Events;
+use headwater_node_env::Connection;
 use http::{Method, StatusCode};
 
 pub const BINARY: &str = "application/octet-stream";

@@ -1,7 +1,7 @@
 //! A supervisor that restarts one container, and the faults that a container can have.
 
 use super::{Cluster, Container, machine};
-use headwater_store::testing::{Fault, Faults, Op};
+use headwater_node_store::testing::{Fault, Faults, Op};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -3,9 +3,9 @@
 use super::remote_store::RemoteStore;
 use super::store_copy::{StoreLocation, copy_files};
 use super::{Cluster, Wal};
-use headwater_env::Env;
-use headwater_store::testing::Faults;
-use headwater_store::{Store, StoreError, StoreOpener};
+use headwater_node_env::Env;
+use headwater_node_store::testing::Faults;
+use headwater_node_store::{Store, StoreError, StoreOpener};
 use object_store::memory::InMemory;
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -2,7 +2,7 @@
 
 use super::{Cluster, sleep_ms};
 use bytes::Bytes;
-use headwater_env::{BoxFuture, Connection, Listener, Net};
+use headwater_node_env::{BoxFuture, Connection, Listener, Net};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;

@@ -6,9 +6,9 @@
 use super::chaos::{Options, Report, report_of, wal_of};
 use crate::harness::{Cluster, FORWARD, NODES, NodeFault, Wal, client_url, machine, sleep_ms, until};
 use anyhow::{Result, ensure};
-use headwater_env::sim::Firewall;
 use headwater_harness::chaos::Random;
 use headwater_harness::load::{Load, Shape};
+use headwater_node_env::sim::Firewall;
 use http::Method;
 use std::time::Duration;
 use tokio::time::timeout;

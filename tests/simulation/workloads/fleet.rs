@@ -8,7 +8,7 @@ use crate::harness::{Cluster, Container, client_url, sleep_ms};
 use anyhow::{Result, ensure};
 use headwater_harness::chaos::Random;
 use headwater_harness::load::{Load, Shape};
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
 use std::time::Duration;
 use tokio::time::sleep;
 

@@ -5,7 +5,7 @@ use crate::harness::{Cluster, sleep_ms, until};
 use crate::workloads::chaos::{Options, Report, report_of, set_evict_after};
 use anyhow::{Context, Result, bail, ensure};
 use headwater_harness::chaos::Random;
-use headwater_metadata::{Command, Needs, Outcome};
+use headwater_node_metadata::{Command, Needs, Outcome};
 use http::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -129,7 +129,7 @@ async fn rehearse_and_activate(cluster: &Cluster, config: &str) -> Result<Value>
         name: "rules".into(),
         version: "1".into(),
         needs: Needs { labels: true, load: false },
-        component: headwater_policy::shipped::get("rules").context("no rules")?.into(),
+        component: headwater_node_policy::shipped::get("rules").context("no rules")?.into(),
     };
     ensure!(matches!(cluster.parts(1).metadata.propose(put).await, Ok(Outcome::Applied(_))));
     let rehearsal = post(cluster, "/admin/policies/rules/rehearse", json!({ "config": config })).await?;

@@ -13,7 +13,7 @@ use super::{
     replies, revivals, scale, wrong_store,
 };
 use crate::harness::Wal;
-use headwater_env::sim::SHARED_MOUNT;
+use headwater_node_env::sim::SHARED_MOUNT;
 use std::ops::Range;
 use std::path::Path;
 use std::process::Command;

@@ -8,8 +8,8 @@ use anyhow::{Context, Result, ensure};
 use futures_util::future::join_all;
 use headwater_harness::chaos::Random;
 use headwater_harness::load::{Load, Shape};
-use headwater_metadata::NodeId;
-use headwater_node_api::Phase;
+use headwater_node_admin_api::Phase;
+use headwater_node_metadata::NodeId;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -139,7 +139,7 @@ impl Simulation {
         let copy = self.cluster.copy_store();
         let keys = copy.contents().await;
         let is_new =
-            |object| !keys.iter().any(|(key, _)| *key == headwater_store::layout::data(object).as_ref());
+            |object| !keys.iter().any(|(key, _)| *key == headwater_node_store::layout::data(object).as_ref());
         while !self.cluster.parts(1).metadata.view().newest_objects().any(is_new) {
             load.progress(5).await?;
         }

@@ -1,6 +1,6 @@
 //! A result that concurrent and successive callers share.
 
-use headwater_env::{BoxFuture, Env};
+use headwater_node_env::{BoxFuture, Env};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -45,7 +45,7 @@ impl<K: PartialEq + Send + 'static, T: Clone + Send + 'static> Cached<K, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_env::sim::World;
+    use headwater_node_env::sim::World;
 
     #[tokio::test(start_paused = true)]
     async fn callers_share_a_refresh_until_it_expires_or_the_key_changes() {

@@ -1,6 +1,6 @@
 use super::*;
-use headwater_metadata::testing::{Cluster, session};
-use headwater_metadata::{Command, Entry, Outcome, StreamEpoch};
+use headwater_node_metadata::testing::{Cluster, session};
+use headwater_node_metadata::{Command, Entry, Outcome, StreamEpoch};
 
 /// Healthy nodes at the latest version, of which the first three vote. Node 1 leads and node 2 responds.
 struct Case {
@@ -120,7 +120,8 @@ fn missing_voters_endanger_and_then_lose_the_quorum() {
 #[test]
 fn lost_data_directories_are_not_blamed_on_the_network() {
     let lose = |case: &mut Case, nodes: &[u64]| {
-        let lost = nodes.iter().map(|node| headwater_raft::Member { member: *node, node: NodeId(*node) });
+        let lost =
+            nodes.iter().map(|node| headwater_node_raft::Member { member: *node, node: NodeId(*node) });
         case.lost = LostVoters::new(&Vec::from_iter(lost), &[[1, 2, 3].into()]);
     };
     let mut case = Case::new(3);

@@ -1,11 +1,11 @@
 //! The finding for committed data that a node has found missing or corrupt in the store. Pure.
 
 use super::text::{error, streams};
-use headwater_metadata::View;
+use headwater_node_metadata::View;
 use headwater_node_peer::Finding;
 use headwater_node_protocol::offset::{self, Lineage};
+use headwater_node_store::layout;
 use headwater_node_stream::LostData;
-use headwater_store::layout;
 
 const MAX_LISTED_STREAMS: usize = 3;
 const REMEDY: &str = "run `headwater verify` for a full list, and copy the objects back from a backup. Otherwise \

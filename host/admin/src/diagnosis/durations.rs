@@ -1,6 +1,6 @@
 //! Tracks conditions that are normal for a moment and a problem if they last.
 
-use headwater_metadata::{NodeId, Session, StreamEpoch, StreamId};
+use headwater_node_metadata::{NodeId, Session, StreamEpoch, StreamId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use super::text::{error, roughly, warning};
 use headwater_node_peer::Finding;
-use headwater_raft::space_to_replace;
+use headwater_node_raft::space_to_replace;
 use std::time::Duration;
 
 /// How long garbage collection or the archive's snapshots may fail before that is a problem.

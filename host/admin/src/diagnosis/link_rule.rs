@@ -1,9 +1,9 @@
 //! The findings for a node's links to its peers. Pure.
 
 use super::text::warning;
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use headwater_node_peer::Finding;
-use headwater_raft::LinkProblem;
+use headwater_node_raft::LinkProblem;
 
 /// Each remedy names the peer, so that only findings about the same peer are merged.
 pub fn finding((peer, problem): (NodeId, LinkProblem)) -> Finding {

@@ -2,12 +2,12 @@
 
 use super::durations::{Condition, Durations};
 use super::text::{error, roughly, streams, warning};
-use headwater_metadata::{Digest, NodeId};
 use headwater_node_http::{Limit, Overload};
+use headwater_node_metadata::{Digest, NodeId};
 use headwater_node_peer::Finding;
+use headwater_node_raft::{Behind, ConsistencyStatus, Obstacle};
+use headwater_node_store::StoreCondition;
 use headwater_node_tls::CertificateStatus;
-use headwater_raft::{Behind, ConsistencyStatus, Obstacle};
-use headwater_store::StoreCondition;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 use super::*;
-use headwater_metadata::{StreamEpoch, StreamId};
+use headwater_node_metadata::{StreamEpoch, StreamId};
 
 const DAY: u64 = 86_400;
 const TODAY: u64 = 20_000 * DAY;

@@ -2,7 +2,7 @@
 
 use super::text::warning;
 use crate::quota_scan::{MAX_PREFIXES, PrefixUse};
-use headwater_metadata::{Subscription, View};
+use headwater_node_metadata::{Subscription, View};
 use headwater_node_peer::Finding;
 
 /// Consecutive failures from which a subscription is reported. The third comes after about 3 s.

@@ -1,6 +1,6 @@
 //! Builds findings and formats the values in their messages.
 
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use headwater_node_peer::Finding;
 use std::time::Duration;
 

@@ -3,9 +3,9 @@
 use super::text::{error, warning};
 use crate::wal_stores::needed;
 use futures_util::future::join_all;
-use headwater_metadata::View;
+use headwater_node_metadata::View;
 use headwater_node_peer::Finding;
-use headwater_store::Stores;
+use headwater_node_store::Stores;
 use std::collections::BTreeMap;
 
 /// Why WAL stores cannot be opened, by id.

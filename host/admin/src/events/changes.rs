@@ -1,9 +1,9 @@
 //! Describes what changed between two views. Pure.
 
 use crate::set_aside;
-use headwater_metadata::decision::Trigger;
-use headwater_metadata::health::Health;
-use headwater_metadata::{Audit, Node, NodeId, PolicyChange, RetiredBy, Session, StreamId, View};
+use headwater_node_metadata::decision::Trigger;
+use headwater_node_metadata::health::Health;
+use headwater_node_metadata::{Audit, Node, NodeId, PolicyChange, RetiredBy, Session, StreamId, View};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub struct Change {

@@ -4,7 +4,7 @@ mod changes;
 
 use crate::state::RouterState;
 use changes::{Change, Summary};
-use headwater_node_api::events::{Event, Events};
+use headwater_node_admin_api::events::{Event, Events};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::convert::Infallible;

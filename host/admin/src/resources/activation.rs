@@ -13,10 +13,10 @@ use crate::openapi::{Conflict, NotFound, Refused};
 use crate::policy_settings::Requested;
 use crate::policy_status::{failed_probation, policy_label, policy_name, without_effect};
 use crate::{AdminState, Problem, policy_settings};
-use headwater_metadata::decision::{OnFailure, Settings};
-use headwater_metadata::version::V17;
-use headwater_metadata::{Command, Digest, View};
-use headwater_node_api::policies::{self, ActivateRequest, ActivePolicy, RollbackRequest};
+use headwater_node_admin_api::policies::{self, ActivateRequest, ActivePolicy, RollbackRequest};
+use headwater_node_metadata::decision::{OnFailure, Settings};
+use headwater_node_metadata::version::V17;
+use headwater_node_metadata::{Command, Digest, View};
 use std::time::Duration;
 
 /// Applies to each step of an activation: snapshots, compilation and the local switch.
@@ -42,7 +42,7 @@ pub async fn activate(
     Json(request): Json<ActivateRequest>,
 ) -> Result<Json<ActivePolicy>, Problem> {
     let view = latest_view(&state).await;
-    headwater_env::fail_point!(&format!("policy.activate.{}", request.digest));
+    headwater_node_env::fail_point!(&format!("policy.activate.{}", request.digest));
     let policy = resolve(&view, &request.digest)?;
 
     let ActivateRequest { on_failure, rollback_after, survive, allow_looser, .. } = request;

@@ -5,11 +5,11 @@ use crate::extract::LocalNode;
 use crate::metadata::{latest_view, propose};
 use crate::openapi::Conflict;
 use crate::{AdminState, Problem};
-use headwater_metadata::{self as model, Command, View};
-use headwater_node_api::balance::{
+use headwater_node_admin_api::balance::{
     AffectedStream, AffectedStreams, AutoRebalance, AutoRebalanceRequest, Balance,
 };
-use headwater_node_api::values::{duration, show_duration};
+use headwater_node_admin_api::values::{duration, show_duration};
+use headwater_node_metadata::{self as model, Command, View};
 use headwater_node_peer::{BalanceReport, StreamSample};
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;

@@ -7,12 +7,12 @@ use crate::extract::LocalNode;
 use crate::openapi::{Conflict, NotFound};
 use crate::policy_status::{policy_name, without_effect};
 use crate::wal_stores::{self, NeededWalStore};
-use headwater_metadata::{Digest, NodeId, version};
-use headwater_node_api::cluster::{
+use headwater_node_admin_api::cluster::{
     Cluster, Consistency, KeepStateNode, KeepStateOutcome, KeepStateRequest, KeepStateResponse, PolicyStatus,
     StreamCounts, WalStoreUse,
 };
-use headwater_raft::{ConsistencyStatus, KeepError, KeepStateAction, Member};
+use headwater_node_metadata::{Digest, NodeId, version};
+use headwater_node_raft::{ConsistencyStatus, KeepError, KeepStateAction, Member};
 use std::collections::BTreeSet;
 
 /// Get the cluster status

@@ -6,10 +6,10 @@ use crate::body::Json;
 use crate::extract::{LocalNode, Query};
 use crate::metadata::{latest_view, propose};
 use crate::openapi::{BadRequest, Conflict, NotFound};
-use headwater_metadata::{self as model, Command, MAX_CLOSE_AFTER, Outcome, Retention, View};
-use headwater_node_api::defaults::{Defaults, DefaultsList, DefaultsRequest, PrefixQuery};
-use headwater_node_api::values::show_duration;
+use headwater_node_admin_api::defaults::{Defaults, DefaultsList, DefaultsRequest, PrefixQuery};
+use headwater_node_admin_api::values::show_duration;
 use headwater_node_auth::Prefix;
+use headwater_node_metadata::{self as model, Command, MAX_CLOSE_AFTER, Outcome, Retention, View};
 use std::time::Duration;
 
 /// List the defaults of new streams

@@ -5,10 +5,10 @@ use crate::body::Json;
 use crate::extract::LocalNode;
 use crate::metadata::{latest_view, propose};
 use crate::openapi::Conflict;
-use headwater_metadata::erasure::{ErasureCommand, MAX_DEADLINE, MIN_DEADLINE};
-use headwater_metadata::{Command, View};
-use headwater_node_api::erasure::{Erasure, ErasureRequest};
-use headwater_node_api::values::duration;
+use headwater_node_admin_api::erasure::{Erasure, ErasureRequest};
+use headwater_node_admin_api::values::duration;
+use headwater_node_metadata::erasure::{ErasureCommand, MAX_DEADLINE, MIN_DEADLINE};
+use headwater_node_metadata::{Command, View};
 
 /// Get the deadline for erasing deleted data
 #[utoipa::path(

@@ -5,7 +5,7 @@ use crate::extract::Query;
 use crate::openapi::BadRequest;
 use crate::state::RouterState;
 use axum::extract::State;
-use headwater_node_api::events::{Events, EventsQuery};
+use headwater_node_admin_api::events::{Events, EventsQuery};
 
 /// List the recent changes that this node has seen
 ///

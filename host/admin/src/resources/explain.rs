@@ -7,15 +7,15 @@ use crate::metadata::latest_view;
 use crate::openapi::{BadRequest, NotFound};
 use crate::policy_status::policy_name;
 use crate::{AdminState, Problem};
-use headwater_metadata::decision::{Decision, Event, Group, OPENED_BY_RECEIVER, Trigger};
-use headwater_metadata::{Digest, Node, NodeId, Ownership, Placement, Stream, View};
-use headwater_node_api::explain::{
+use headwater_node_admin_api::explain::{
     Decider, DecisionQuery, DecisionScenario, ExplainQuery, Explanation, NodeExplanation, NodeVerdict,
     PlacementDecision, PlacementEvent, PlacementTrigger, StreamGroup,
 };
 use headwater_node_control::planner;
+use headwater_node_metadata::decision::{Decision, Event, Group, OPENED_BY_RECEIVER, Trigger};
+use headwater_node_metadata::{Digest, Node, NodeId, Ownership, Placement, Stream, View};
 use headwater_node_peer::ClusterTraffic;
-use headwater_policy::{ExportedDecision, Purpose};
+use headwater_node_policy::{ExportedDecision, Purpose};
 use std::sync::Arc;
 
 /// Explain a stream's owner

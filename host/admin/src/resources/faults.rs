@@ -6,7 +6,7 @@ use crate::router::not_found;
 use crate::state::RouterState;
 use axum::Router;
 use axum::routing::any;
-use headwater_env::faults;
+use headwater_node_env::faults;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

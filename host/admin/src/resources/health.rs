@@ -6,7 +6,7 @@ use crate::extract::LocalNode;
 use crate::readiness::{check_health, check_ready};
 use crate::state::RouterState;
 use axum::extract::State;
-use headwater_node_api::health::{Health, HealthStatus, Readiness, ReadinessStatus};
+use headwater_node_admin_api::health::{Health, HealthStatus, Readiness, ReadinessStatus};
 
 /// Check that the process is alive
 #[utoipa::path(

@@ -2,11 +2,11 @@
 
 use super::rehearsal::{compare, known_requests};
 use crate::{AdminState, Problem};
-use headwater_metadata::View;
-use headwater_node_api::policies::ActivePolicy;
-use headwater_node_api::rehearsal::SampleCursor;
-use headwater_node_control::rehearsal::{self, Findings};
-use headwater_policy::ClassFilter;
+use headwater_node_admin_api::policies::ActivePolicy;
+use headwater_node_admin_api::rehearsal::SampleCursor;
+use headwater_node_metadata::View;
+use headwater_node_policy::ClassFilter;
+use headwater_node_rehearsal::{self as rehearsal, Findings};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_millis(2500);
@@ -35,7 +35,7 @@ pub async fn report(state: &AdminState, before: &View, active: &mut ActivePolicy
 }
 
 async fn find(state: &AdminState, before: &View) -> Result<[Findings; 2], Problem> {
-    headwater_env::fail_point!("policy.lifted");
+    headwater_node_env::fail_point!("policy.lifted");
     let now = state.metadata.view();
     let after = before.with_policy(now.active_policy().policy, now.policy_settings().clone());
 

@@ -6,12 +6,12 @@ use crate::extract::{LocalNode, Query, TargetNode};
 use crate::metadata::{latest_view, propose};
 use crate::openapi::{BadRequest, Conflict, NodeParam, NotFound};
 use crate::{AdminState, Problem, set_aside};
-use headwater_metadata::{self as model, Command, NodeId, View};
-use headwater_node_api::nodes::{
+use headwater_node_admin_api::nodes::{
     BlockedStreams, Drain, EvictQuery, Eviction, Load, Node, NodeState, UpdateNodeRequest,
 };
-use headwater_node_api::values;
+use headwater_node_admin_api::values;
 use headwater_node_control::movement;
+use headwater_node_metadata::{self as model, Command, NodeId, View};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// List nodes

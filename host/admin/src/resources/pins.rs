@@ -5,8 +5,8 @@ use crate::extract::{LocalNode, PathParam};
 use crate::metadata::propose;
 use crate::openapi::{BadRequest, Conflict, NotFound, PinParam};
 use crate::{AdminState, Problem};
-use headwater_metadata::{Command, PinCommand};
-use headwater_node_api::pins::Pin;
+use headwater_node_admin_api::pins::Pin;
+use headwater_node_metadata::{Command, PinCommand};
 
 /// Suspend garbage collection for a backup
 ///

@@ -2,8 +2,8 @@
 
 use crate::body::Json;
 use crate::extract::LocalNode;
-use headwater_node_api::placements::{Placement, PlacementHistory};
-use headwater_policy::PlacementRecord;
+use headwater_node_admin_api::placements::{Placement, PlacementHistory};
+use headwater_node_policy::PlacementRecord;
 
 /// List the placements that this node has applied
 #[utoipa::path(

@@ -11,14 +11,14 @@ use crate::{AdminState, Problem, policy_settings};
 use axum::extract::FromRequestParts;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use headwater_metadata::decision::{Config, OnFailure};
-use headwater_metadata::version::V16;
-use headwater_metadata::{Command, Digest, PolicyChange, View};
-use headwater_node_api::policies::{
+use headwater_node_admin_api::policies::{
     AuditAction, AuditEntry, Policy, PolicyComponent, PolicyInputs, PolicyList, PushQuery, PushedPolicy,
     RemovedPolicy,
 };
-use headwater_policy::{CheckError, FuelBudget, MAX_COMPONENT_BYTES, Policies, Report};
+use headwater_node_metadata::decision::{Config, OnFailure};
+use headwater_node_metadata::version::V16;
+use headwater_node_metadata::{Command, Digest, PolicyChange, View};
+use headwater_node_policy::{CheckError, FuelBudget, MAX_COMPONENT_BYTES, Policies, Report};
 use http::StatusCode;
 use http::request::Parts;
 use std::cell::LazyCell;
@@ -207,7 +207,7 @@ pub async fn store(
     }
 
     let Report { description, size, .. } = checked;
-    let digest = headwater_policy::digest_of(&component);
+    let digest = headwater_node_policy::digest_of(&component);
     let view = state.metadata.view();
     let replaces_default = view.policy_by_name(&name).is_some_and(|policy| policy.digest.is_default_policy());
     if replaces_default && !digest.is_default_policy() {
@@ -244,7 +244,7 @@ async fn validate(
     component: &Bytes,
     trusted: bool,
 ) -> Result<Report, Problem> {
-    if !trusted && let Err(error) = headwater_policy::all_is_metered(component) {
+    if !trusted && let Err(error) = headwater_node_policy::all_is_metered(component) {
         return Err(reject(state, name, component, &error).await);
     }
     let bytes = component.clone();
@@ -283,7 +283,7 @@ async fn reject(state: &AdminState, name: &str, component: &[u8], error: &CheckE
         return Problem::unavailable(reason);
     }
     reason.truncate(reason.floor_char_boundary(MAX_REASON_BYTES));
-    let policy = headwater_policy::digest_of(component);
+    let policy = headwater_node_policy::digest_of(component);
     let command = Command::RefusePolicy { name: name.into(), policy, why: reason.as_str().into() };
     if let Err(error) = state.metadata.propose(command).await {
         tracing::debug!(%error, "failed to record rejected policy in the audit log");
@@ -325,7 +325,7 @@ pub fn resolve(view: &View, reference: &str) -> Result<Digest, Problem> {
     let matches: Vec<_> = view.policies().map(|policy| policy.digest).filter(has_prefix).collect();
     match matches.as_slice() {
         [digest] => Ok(*digest),
-        [] if headwater_policy::shipped::get(reference).is_some() => Err(Problem::absent(format!(
+        [] if headwater_node_policy::shipped::get(reference).is_some() => Err(Problem::absent(format!(
             "the cluster has no policy `{reference}`: add it with `headwater policy push builtin:{reference} \
              --name {reference}`"
         ))),

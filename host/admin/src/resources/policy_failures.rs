@@ -3,8 +3,8 @@
 use crate::body::Json;
 use crate::extract::LocalNode;
 use crate::policy_status::policy_name;
-use headwater_node_api::policies::{PolicyFailure, PolicyFailures};
-use headwater_policy::Failure;
+use headwater_node_admin_api::policies::{PolicyFailure, PolicyFailures};
+use headwater_node_policy::Failure;
 use std::collections::BTreeMap;
 
 const MAX_FAILURES: usize = 64;

@@ -4,10 +4,10 @@ use crate::body::Json;
 use crate::extract::{LocalNode, Query};
 use crate::openapi::BadRequest;
 use crate::{AdminState, Problem};
-use headwater_metadata::canonical_name;
-use headwater_node_api::routes::{PolicyRoutes, RouteDecision, RoutesQuery};
+use headwater_node_admin_api::routes::{PolicyRoutes, RouteDecision, RoutesQuery};
 use headwater_node_control::routes;
-use headwater_policy::{ClassFilter, RECENT_REQUESTS};
+use headwater_node_metadata::canonical_name;
+use headwater_node_policy::{ClassFilter, RECENT_REQUESTS};
 
 const MAX_REJECTIONS: usize = 20;
 

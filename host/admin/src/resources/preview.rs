@@ -9,12 +9,12 @@ use crate::metadata::latest_view;
 use crate::openapi::{Conflict, NotFound, PolicyParam, Refused};
 use crate::policy_settings::Requested;
 use crate::{Problem, deadline, policy_settings};
-use headwater_metadata::version::V16;
-use headwater_metadata::{Digest, NodeId, Stream, View};
-use headwater_node_api::preview::{Preview, PreviewNode, PreviewRequest};
-use headwater_node_api::rehearsal::RehearsalStep;
+use headwater_node_admin_api::preview::{Preview, PreviewNode, PreviewRequest};
+use headwater_node_admin_api::rehearsal::RehearsalStep;
 use headwater_node_control::rebalance::PlanError;
 use headwater_node_control::{figures, preview};
+use headwater_node_metadata::version::V16;
+use headwater_node_metadata::{Digest, NodeId, Stream, View};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

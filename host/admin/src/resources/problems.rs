@@ -3,7 +3,7 @@
 use crate::body::Json;
 use crate::diagnosis::survey;
 use crate::extract::LocalNode;
-use headwater_node_api::diagnosis::ClusterProblem;
+use headwater_node_admin_api::diagnosis::ClusterProblem;
 
 /// List the cluster's problems
 ///

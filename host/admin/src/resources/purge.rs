@@ -4,8 +4,8 @@ use crate::Problem;
 use crate::body::Json;
 use crate::extract::LocalNode;
 use crate::openapi::Conflict;
-use headwater_metadata::version::V17;
-use headwater_node_api::purge::{Purge, PurgeRequest, PurgeStep};
+use headwater_node_admin_api::purge::{Purge, PurgeRequest, PurgeStep};
+use headwater_node_metadata::version::V17;
 
 const VERSIONS_REMAIN: &str = "the bucket has or had versioning, so the erased data may remain readable as noncurrent \
     versions; delete those, or wait until a lifecycle rule expires them";

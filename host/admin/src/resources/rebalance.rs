@@ -6,10 +6,12 @@ use crate::metadata::latest_view;
 use crate::openapi::Conflict;
 use crate::policy_status::placement_problem;
 use crate::{Problem, deadline};
-use headwater_node_api::rebalance::{PlannedTransfer, RebalancePlan, RebalanceProgress, RebalanceRequest};
+use headwater_node_admin_api::rebalance::{
+    PlannedTransfer, RebalancePlan, RebalanceProgress, RebalanceRequest,
+};
 use headwater_node_control::planner::{Plan, Step};
 use headwater_node_control::rebalance::{self, PlanError, Progress};
-use headwater_policy::Purpose;
+use headwater_node_policy::Purpose;
 use http::StatusCode;
 
 const MAX_LISTED_TRANSFERS: usize = 1_000;

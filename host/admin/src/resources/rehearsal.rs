@@ -9,16 +9,16 @@ use crate::openapi::{BadRequest, Conflict, NotFound, PolicyParam, Refused};
 use crate::policy_settings::Requested;
 use crate::policy_status::policy_label;
 use crate::{AdminState, Problem, policy_settings};
-use headwater_metadata::decision::Settings;
-use headwater_metadata::{Digest, Node, NodeId, View};
-use headwater_node_api::difference::RehearsalDifference;
-use headwater_node_api::outages::{Outage, Survive};
-use headwater_node_api::rehearsal::{
+use headwater_node_admin_api::difference::RehearsalDifference;
+use headwater_node_admin_api::outages::{Outage, Survive};
+use headwater_node_admin_api::rehearsal::{
     Regression, RegressionKind, Rehearsal, RehearsalQuery, RehearsalRequest, RehearsalStep, SampleCursor,
 };
-use headwater_node_control::rehearsal::{self, Findings, OutageOptions, Requests};
+use headwater_node_metadata::decision::Settings;
+use headwater_node_metadata::{Digest, Node, NodeId, View};
 use headwater_node_peer::PerNode;
-use headwater_policy::{ClassFilter, ClassReport, Policies};
+use headwater_node_policy::{ClassFilter, ClassReport, Policies};
+use headwater_node_rehearsal::{self as rehearsal, Findings, OutageOptions, Requests};
 use std::cell::LazyCell;
 use std::time::Duration;
 

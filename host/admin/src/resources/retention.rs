@@ -6,10 +6,10 @@ use crate::extract::{LocalNode, StreamName, Unconditional};
 use crate::metadata::{latest_view, propose, wait_for_archive};
 use crate::openapi::{NotFound, NotMatched, StreamParam};
 use crate::{AdminState, Problem};
-use headwater_metadata::{self as model, Command, Position, Retention, StreamId};
-use headwater_node_api::retention::{RetentionRequest, TrimRequest};
-use headwater_node_api::streams::Stream;
-use headwater_node_api::values::duration;
+use headwater_node_admin_api::retention::{RetentionRequest, TrimRequest};
+use headwater_node_admin_api::streams::Stream;
+use headwater_node_admin_api::values::duration;
+use headwater_node_metadata::{self as model, Command, Position, Retention, StreamId};
 use std::time::Duration;
 
 /// How long a trim waits for its range to be committed. Longer than an owner's commit interval.

@@ -4,7 +4,7 @@ use crate::access;
 use crate::body::Json;
 use crate::state::RouterState;
 use axum::extract::State;
-use headwater_node_api::access::{Access, Role};
+use headwater_node_admin_api::access::{Access, Role};
 use http::HeaderMap;
 
 /// Get the caller's role

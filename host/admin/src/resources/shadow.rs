@@ -9,12 +9,12 @@ use crate::openapi::{Conflict, NotFound, Refused};
 use crate::policy_settings::Requested;
 use crate::policy_status::policy_name;
 use crate::{Problem, policy_settings};
-use headwater_metadata::Command;
-use headwater_node_api::shadow::{
+use headwater_node_admin_api::shadow::{
     Difference, Differences, NoShadowPolicy, ShadowClass, ShadowPolicy, ShadowReport, ShadowRequest,
     ShadowStart, Tally,
 };
-use headwater_policy::{ClassReport, Example, Findings, ShadowVerdict};
+use headwater_node_metadata::Command;
+use headwater_node_policy::{ClassReport, Example, Findings, ShadowVerdict};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -137,7 +137,7 @@ fn combine_classes(reports: &[ClassReport<ShadowVerdict>]) -> Vec<ShadowClass> {
     rows.into_iter().map(|(_, row)| row).collect()
 }
 
-fn describe(tally: headwater_policy::Tally) -> Tally {
+fn describe(tally: headwater_node_policy::Tally) -> Tally {
     let judged = tally.judged();
     let example = |Example { asked, decided, candidate }| Difference { asked, decided, candidate };
     let differed = tally.differed.into_iter().map(|(kind, differences)| {

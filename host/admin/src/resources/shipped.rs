@@ -6,10 +6,10 @@ use crate::body::Json;
 use crate::extract::{LocalNode, PathParam};
 use crate::openapi::{Conflict, NotFound, ShippedPolicyParam};
 use crate::policy_status::policy_name;
-use headwater_metadata::{Digest, View};
-use headwater_node_api::policies::PushedPolicy;
-use headwater_node_api::shipped::ShippedPolicy;
-use headwater_policy::{digest_of, shipped};
+use headwater_node_admin_api::policies::PushedPolicy;
+use headwater_node_admin_api::shipped::ShippedPolicy;
+use headwater_node_metadata::{Digest, View};
+use headwater_node_policy::{digest_of, shipped};
 use http::StatusCode;
 
 /// Digest prefixes of `rules` in earlier releases. An upgrade does not replace a stored component.

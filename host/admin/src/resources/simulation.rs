@@ -7,12 +7,12 @@ use crate::metadata::latest_view;
 use crate::openapi::{Conflict, NotFound, PolicyParam};
 use crate::policy_settings::Requested;
 use crate::{Problem, deadline, policy_settings};
-use headwater_metadata::{Digest, View};
-use headwater_node_api::simulation::{SimulatedNode, Simulation, SimulationRequest};
+use headwater_node_admin_api::simulation::{SimulatedNode, Simulation, SimulationRequest};
 use headwater_node_control::rebalance;
+use headwater_node_metadata::{Digest, View};
+use headwater_node_policy::Node;
 use headwater_node_protocol::name;
-use headwater_policy::Node;
-use headwater_policy::simulate::{Named, Setup, Step, simulate_while};
+use headwater_node_rehearsal::simulate::{Named, Setup, Step, simulate_while};
 
 /// Simulate where a policy would place new streams
 #[utoipa::path(
@@ -46,7 +46,7 @@ pub async fn run(
     let (component_digest, component) = match view.policy(digest) {
         Some(policy) => (digest, policy.component.clone()),
         // The built-in component is equivalent to the native rule.
-        None => (headwater_policy::builtin().0, headwater_policy::builtin().1.into()),
+        None => (headwater_node_policy::builtin().0, headwater_node_policy::builtin().1.into()),
     };
 
     let setup = Setup {

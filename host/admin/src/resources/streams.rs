@@ -6,13 +6,13 @@ use crate::metadata::{latest_view, propose};
 use crate::openapi::{BadRequest, Conflict, NotFound, NotMatched, StreamParam};
 use crate::{AdminState, Problem};
 use futures_util::future::join;
-use headwater_metadata::version::V20;
-use headwater_metadata::{self as model, Command, Expiry, NodeId, Position, View};
-use headwater_node_api::retention::Retention;
-use headwater_node_api::streams::{
+use headwater_node_admin_api::retention::Retention;
+use headwater_node_admin_api::streams::{
     CloseReason, ListStreamsQuery, Order, Ownership, PendingTransfer, Stream, StreamPage,
 };
-use headwater_node_api::values::show_duration;
+use headwater_node_admin_api::values::show_duration;
+use headwater_node_metadata::version::V20;
+use headwater_node_metadata::{self as model, Command, Expiry, NodeId, Position, View};
 use headwater_node_peer::{Excerpt, ExcerptRequest};
 use headwater_node_protocol::offset::{self, Lineage, Offset};
 use headwater_node_protocol::time;

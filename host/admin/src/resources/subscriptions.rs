@@ -3,10 +3,10 @@
 use crate::body::Json;
 use crate::extract::LocalNode;
 use futures_util::future::join;
-use headwater_metadata::{self as model, Delivery, StreamId, SubscriptionId, View};
-use headwater_node_api::subscriptions::{
+use headwater_node_admin_api::subscriptions::{
     Backlog, DeliveryKind, DeliveryStatus, LastError, StreamBacklog, Subscription, WakeProgress,
 };
+use headwater_node_metadata::{self as model, Delivery, StreamId, SubscriptionId, View};
 use headwater_node_peer::{PerNode, WakeError};
 use headwater_node_protocol::offset::{self, Lineage};
 use headwater_node_subscriptions::backlog;

@@ -6,10 +6,10 @@ use crate::body::Json;
 use crate::extract::{LocalNode, Query};
 use crate::metadata::{latest_view, propose};
 use crate::openapi::{BadRequest, Conflict, NotFound};
-use headwater_metadata::{Command, Outcome, tenant};
-use headwater_node_api::tenants::{
+use headwater_node_admin_api::tenants::{
     Quota, QuotaList, QuotaQuery, QuotaRequest, UsageQuery, UsageReport, without_slash,
 };
+use headwater_node_metadata::{Command, Outcome, tenant};
 
 /// Get the streams, retained bytes and quotas of a prefix and of the segments below it
 #[utoipa::path(

@@ -4,12 +4,12 @@ use crate::Problem;
 use crate::body::Json;
 use crate::extract::{LocalNode, Query};
 use crate::openapi::{BadRequest, Conflict};
-use headwater_metadata::decision::{Rates, Traffic};
-use headwater_metadata::version::V16;
-use headwater_metadata::{NodeId, View, canonical_prefix};
-use headwater_node_api::top::{
+use headwater_node_admin_api::top::{
     Arrivals, DEFAULT_LIMIT, Top, TopNode, TopPrefix, TopQuery, TopStream, TrafficRates, TrafficSum,
 };
+use headwater_node_metadata::decision::{Rates, Traffic};
+use headwater_node_metadata::version::V16;
+use headwater_node_metadata::{NodeId, View, canonical_prefix};
 use headwater_node_peer::{ClusterTraffic, forwarded_appends, owner_of};
 use headwater_node_stream::TRAFFIC_WINDOW;
 use std::collections::{BTreeMap, BTreeSet};

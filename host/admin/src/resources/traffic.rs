@@ -7,9 +7,9 @@ use crate::extract::LocalNode;
 use crate::openapi::Conflict;
 use crate::{AdminState, Problem};
 use futures_util::future::join_all;
-use headwater_env::Histogram;
-use headwater_metadata::NodeId;
-use headwater_node_api::traffic::{NodeTraffic, Traffic, TrafficHistory, TrafficReading};
+use headwater_node_admin_api::traffic::{NodeTraffic, Traffic, TrafficHistory, TrafficReading};
+use headwater_node_env::Histogram;
+use headwater_node_metadata::NodeId;
 use headwater_node_peer::TrafficCounters;
 use std::time::Duration;
 

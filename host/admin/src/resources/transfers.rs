@@ -6,10 +6,10 @@ use crate::extract::{LocalNode, Query, Unconditional};
 use crate::metadata::{check_outcome, latest_view, propose};
 use crate::openapi::{BadRequest, Conflict, NotFound, NotMatched};
 use crate::{AdminState, Problem, deadline};
-use headwater_metadata::decision::Trigger;
-use headwater_metadata::{self as model, Command, NodeId, Outcome, Rejection, View};
-use headwater_node_api::streams::Stream;
-use headwater_node_api::transfers::{StreamQuery, TransferRequest};
+use headwater_node_admin_api::streams::Stream;
+use headwater_node_admin_api::transfers::{StreamQuery, TransferRequest};
+use headwater_node_metadata::decision::Trigger;
+use headwater_node_metadata::{self as model, Command, NodeId, Outcome, Rejection, View};
 use http::StatusCode;
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ pub async fn start(
     let result = loop {
         let stream = streams::find(&view, &name)?;
         let command = checked_command(&state, &view, stream, NodeId(to), force).await?;
-        headwater_env::fail_point!(&format!("transfer.found{name}"));
+        headwater_node_env::fail_point!(&format!("transfer.found{name}"));
         crate::quorum::require(&state)?;
         let result = state.metadata.propose(command).await;
         // Retry if the stream was opened or the constraints changed concurrently.

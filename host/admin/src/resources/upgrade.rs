@@ -5,8 +5,8 @@ use crate::extract::LocalNode;
 use crate::metadata::latest_view;
 use crate::openapi::Conflict;
 use crate::{AdminState, Problem};
-use headwater_node_api::upgrade::{FinalizeResponse, NodeVersions, UpgradeStatus};
-use headwater_raft::{FinalizeError, NotArchived};
+use headwater_node_admin_api::upgrade::{FinalizeResponse, NodeVersions, UpgradeStatus};
+use headwater_node_raft::{FinalizeError, NotArchived};
 use std::time::Duration;
 
 /// The first archive write is a snapshot of the whole state, so it may outlast an ordinary wait.

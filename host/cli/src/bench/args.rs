@@ -5,7 +5,7 @@ use crate::credentials::Credentials;
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use headwater_client::internal::{node_url, parse_url};
-use headwater_node_api::values::duration;
+use headwater_node_admin_api::values::duration;
 use headwater_node_protocol::limits::{MAX_BATCH_BODY, MAX_BATCH_ENTRIES};
 use http::{HeaderName, HeaderValue};
 use std::path::PathBuf;

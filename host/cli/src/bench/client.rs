@@ -7,7 +7,7 @@ use bytes::Bytes;
 use headwater_client::internal::{
     Connector, FOLLOW_REDIRECTS, Proxies, Roots, Token, check_redirect, check_token_redirect, parse_url,
 };
-use headwater_env::Env;
+use headwater_node_env::Env;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{SendRequest, handshake};

@@ -6,7 +6,7 @@ use super::progress::Progress;
 use super::schedule::Schedule;
 use futures_util::future::join_all;
 use headwater_client::internal::{Proxies, Roots, Token};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use http::{HeaderMap, Uri};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

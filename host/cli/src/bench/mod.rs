@@ -23,8 +23,8 @@ pub use args::BenchArgs;
 
 use args::BenchCommand;
 use futures_util::FutureExt;
-use headwater_env::Env;
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
+use headwater_node_env::Env;
 
 /// Runs the selected benchmark.
 pub async fn run(mut args: BenchArgs, env: Env) -> anyhow::Result<Exit> {

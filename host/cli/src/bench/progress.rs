@@ -2,7 +2,7 @@
 
 use super::schedule::Schedule;
 use crate::output::format::plural;
-use headwater_env::{Env, count};
+use headwater_node_env::{Env, count};
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;

@@ -7,8 +7,8 @@ use crate::output::{print_json, print_table};
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use clap::Args;
-use headwater_env::{Connection as Socket, Env};
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
+use headwater_node_env::{Connection as Socket, Env};
 use http::Method;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -47,7 +47,7 @@ const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs the benchmark.
 pub async fn run(args: ReadersArgs, env: Env) -> anyhow::Result<Exit> {
-    let files = headwater_env::open_files();
+    let files = headwater_node_env::open_files();
     ensure!(
         args.readers as u64 + 1000 <= files - files / 8,
         "{} readers exceed the open file limit of {files}: raise `ulimit -n`",

@@ -7,7 +7,7 @@ use super::schedule::Schedule;
 use crate::output::format::plural;
 use anyhow::ensure;
 use bytes::Bytes;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use http::Method;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

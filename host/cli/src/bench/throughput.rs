@@ -15,15 +15,15 @@ use crate::output::format::{plural, sanitize};
 use crate::shutdown::stop_signal;
 use anyhow::{Context, anyhow, ensure};
 use headwater_client::internal::Proxies;
-use headwater_env::Env;
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
+use headwater_node_env::Env;
 use http::{HeaderMap, Uri, header};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 /// Runs the benchmark.
 pub async fn run(args: BenchArgs, env: Env) -> anyhow::Result<Exit> {
-    args.check(headwater_env::open_files())?;
+    args.check(headwater_node_env::open_files())?;
     let stop = CancellationToken::new();
     let trigger = stop.clone();
     // A separate task, because the disk baseline blocks this one.
@@ -34,7 +34,7 @@ pub async fn run(args: BenchArgs, env: Env) -> anyhow::Result<Exit> {
     });
     // Print only after the cleanup, because a closed stdout exits the process.
     match benchmark(&args, &env, &stop).await {
-        Err(_) if stop.is_cancelled() => headwater_env::stderr::exit_with(130, "interrupted"),
+        Err(_) if stop.is_cancelled() => headwater_node_env::stderr::exit_with(130, "interrupted"),
         report => report?.print(args.json),
     }
     Ok(Exit::Done)

@@ -3,7 +3,7 @@
 use crate::address::stream_path;
 use crate::client::AdminFlags;
 use clap::Subcommand;
-use headwater_node_api::values::{LabelList, duration, label_list, size};
+use headwater_node_admin_api::values::{LabelList, duration, label_list, size};
 use std::time::Duration;
 
 #[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]

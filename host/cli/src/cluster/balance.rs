@@ -3,7 +3,7 @@
 use crate::client::{AdminClient, decode};
 use crate::output::format::{cell, plural, sanitize};
 use crate::output::{out, print_json, print_table};
-use headwater_node_api::balance::{AffectedStreams, AutoRebalance, Balance};
+use headwater_node_admin_api::balance::{AffectedStreams, AutoRebalance, Balance};
 
 const PATH: &str = "/admin/balance";
 

@@ -6,9 +6,9 @@ use crate::output::format::{plural, sanitize};
 use crate::output::{out, print_json, show};
 use crate::rehearsal::{self, outages};
 use anyhow::{Context, Result, anyhow};
-use headwater_env::Env;
-use headwater_node_api::outages::Outage;
-use headwater_node_api::rehearsal::{NodeChange, Rehearsal, RehearsalRequest};
+use headwater_node_admin_api::outages::Outage;
+use headwater_node_admin_api::rehearsal::{NodeChange, Rehearsal, RehearsalRequest};
+use headwater_node_env::Env;
 use serde_json::json;
 use std::time::Duration;
 

@@ -5,10 +5,10 @@ use crate::output::format::{plural, sanitize};
 use crate::output::{out, print_json};
 use crate::rehearsal::survival;
 use anyhow::Context;
-use headwater_env::Env;
-use headwater_node_api::Exit;
-use headwater_node_api::diagnosis::{ClusterProblem, Severity};
-use headwater_node_api::outages::Survive;
+use headwater_node_admin_api::Exit;
+use headwater_node_admin_api::diagnosis::{ClusterProblem, Severity};
+use headwater_node_admin_api::outages::Survive;
+use headwater_node_env::Env;
 use serde_json::json;
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ use crate::client::{AdminClient, decode};
 use crate::output::format::{cell, sanitize, short_digest};
 use crate::output::{out, print_file, print_json, print_table};
 use crate::paths;
-use headwater_node_api::explain::{
+use headwater_node_admin_api::explain::{
     Decider, DecisionQuery, DecisionScenario, ExplainQuery, Explanation, NodeExplanation, NodeVerdict,
     PlacementDecision, PlacementEvent,
 };

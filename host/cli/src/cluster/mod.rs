@@ -20,11 +20,11 @@ pub use args::ClusterCommand;
 use crate::client::AdminFlags;
 use crate::output::show;
 use change::Change;
-use headwater_env::Env;
-use headwater_node_api::Exit;
-use headwater_node_api::balance::AutoRebalanceRequest;
-use headwater_node_api::retention::{RetentionRequest, TrimRequest};
-use headwater_node_api::values::show_duration;
+use headwater_node_admin_api::Exit;
+use headwater_node_admin_api::balance::AutoRebalanceRequest;
+use headwater_node_admin_api::retention::{RetentionRequest, TrimRequest};
+use headwater_node_admin_api::values::show_duration;
+use headwater_node_env::Env;
 
 /// Runs a cluster administration command.
 pub async fn run(command: ClusterCommand, env: Env) -> anyhow::Result<Exit> {

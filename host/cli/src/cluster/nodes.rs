@@ -4,8 +4,8 @@ use crate::client::{AdminClient, decode};
 use crate::output::format::cell;
 use crate::output::{out, print_json};
 use crate::paths;
-use headwater_node_api::cluster::{KeepStateRequest, KeepStateResponse};
-use headwater_node_api::nodes::{EvictQuery, Node, UpdateNodeRequest};
+use headwater_node_admin_api::cluster::{KeepStateRequest, KeepStateResponse};
+use headwater_node_admin_api::nodes::{EvictQuery, Node, UpdateNodeRequest};
 use serde_json::Value;
 use std::collections::BTreeMap;
 

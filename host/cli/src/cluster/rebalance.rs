@@ -5,8 +5,10 @@ use crate::client::{AdminClient, decode};
 use crate::output::format::{cell, plural};
 use crate::output::{out, print_json, print_table, show};
 use anyhow::ensure;
-use headwater_env::Env;
-use headwater_node_api::rebalance::{PlannedTransfer, RebalancePlan, RebalanceProgress, RebalanceRequest};
+use headwater_node_admin_api::rebalance::{
+    PlannedTransfer, RebalancePlan, RebalanceProgress, RebalanceRequest,
+};
+use headwater_node_env::Env;
 use serde_json::json;
 
 const PATH: &str = "/admin/rebalance";

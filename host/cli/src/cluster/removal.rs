@@ -5,8 +5,8 @@ use crate::client::{AdminClient, decode};
 use crate::paths;
 use anyhow::anyhow;
 use bytes::Bytes;
-use headwater_env::Env;
-use headwater_node_api::removal::{Admission, AdmissionState, RemoveQuery};
+use headwater_node_admin_api::removal::{Admission, AdmissionState, RemoveQuery};
+use headwater_node_env::Env;
 use http::Method;
 use serde_json::Value;
 

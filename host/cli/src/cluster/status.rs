@@ -4,10 +4,10 @@ use super::doctor;
 use crate::client::{AdminClient, decode};
 use crate::output::format::{byte_size, cell, sanitize, short_digest};
 use crate::output::{out, print_json, print_table};
-use headwater_node_api::cluster::{Cluster, Consistency, StreamCounts, WalStoreUse};
-use headwater_node_api::diagnosis::ClusterProblem;
-use headwater_node_api::nodes::{Node, NodeState, SetAside};
-use headwater_node_api::subscriptions::Subscription;
+use headwater_node_admin_api::cluster::{Cluster, Consistency, StreamCounts, WalStoreUse};
+use headwater_node_admin_api::diagnosis::ClusterProblem;
+use headwater_node_admin_api::nodes::{Node, NodeState, SetAside};
+use headwater_node_admin_api::subscriptions::Subscription;
 use std::time::{Duration, UNIX_EPOCH};
 
 const NODE_COLUMNS: [&str; 12] = [
@@ -67,7 +67,7 @@ pub async fn cluster(client: &AdminClient, as_json: bool) -> anyhow::Result<()> 
 
     let policy = cluster.policy;
     let mut label = sanitize(&policy.name);
-    if policy.digest != headwater_metadata::Digest::BUILTIN.to_string() {
+    if policy.digest != headwater_node_metadata::Digest::BUILTIN.to_string() {
         label += &format!(" {}", short_digest(&policy.digest));
     }
     out!(
@@ -79,7 +79,7 @@ pub async fn cluster(client: &AdminClient, as_json: bool) -> anyhow::Result<()> 
         out!("          {reason}");
     }
 
-    if cluster.cluster_version >= Some(headwater_metadata::version::V15) {
+    if cluster.cluster_version >= Some(headwater_node_metadata::version::V15) {
         super::balance::print_summary(client).await;
     }
 

@@ -2,9 +2,9 @@
 
 use crate::client::{AdminClient, decode};
 use crate::paths;
-use headwater_node_api::retention::{RetentionRequest, TrimRequest};
-use headwater_node_api::streams::Stream;
-use headwater_node_api::transfers::{StreamQuery, TransferRequest};
+use headwater_node_admin_api::retention::{RetentionRequest, TrimRequest};
+use headwater_node_admin_api::streams::Stream;
+use headwater_node_admin_api::transfers::{StreamQuery, TransferRequest};
 use serde_json::{Value, json};
 
 pub async fn get(client: &AdminClient, name: &str) -> anyhow::Result<Value> {

@@ -3,8 +3,8 @@
 use crate::client::{AdminClient, AdminFlags, decode};
 use crate::output::format::{byte_size, cell, plural, sanitize};
 use crate::output::{self, out, print_json, redraw, table};
-use headwater_env::Env;
-use headwater_node_api::top::{MAX_LIMIT, Top, TopQuery, TrafficRates, TrafficSum};
+use headwater_node_admin_api::top::{MAX_LIMIT, Top, TopQuery, TrafficRates, TrafficSum};
+use headwater_node_env::Env;
 use std::time::Duration;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);

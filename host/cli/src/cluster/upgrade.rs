@@ -5,9 +5,9 @@ use crate::output::format::{cell, sanitize};
 use crate::output::{out, print_json, table};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use headwater_env::Env;
-use headwater_node_api::Exit;
-use headwater_node_api::upgrade::{FinalizeResponse, NodeVersions, UpgradeStatus};
+use headwater_node_admin_api::Exit;
+use headwater_node_admin_api::upgrade::{FinalizeResponse, NodeVersions, UpgradeStatus};
+use headwater_node_env::Env;
 use http::Method;
 use std::time::Duration;
 

@@ -4,9 +4,9 @@ use crate::client::{AdminClient, decode};
 use crate::output::format::sanitize;
 use crate::paths;
 use anyhow::{Context, bail, ensure};
-use headwater_env::Env;
-use headwater_node_api::nodes::{Drain, Node};
-use headwater_node_api::streams::{PendingTransfer, Stream};
+use headwater_node_admin_api::nodes::{Drain, Node};
+use headwater_node_admin_api::streams::{PendingTransfer, Stream};
+use headwater_node_env::Env;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -98,7 +98,7 @@ pub fn summary(drain: &Drain) -> String {
 mod tests {
     use super::*;
     use crate::mock::MockServer;
-    use headwater_node_api::nodes::BlockedStreams;
+    use headwater_node_admin_api::nodes::BlockedStreams;
     use serde_json::json;
 
     #[test]

@@ -9,7 +9,7 @@ use super::transfer::Transfer;
 use crate::paths;
 use anyhow::{Result, bail, ensure};
 use headwater_client::Expiry;
-use headwater_metadata::has_dot_segment;
+use headwater_node_metadata::has_dot_segment;
 use std::time::Duration;
 
 pub struct Job {

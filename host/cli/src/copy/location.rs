@@ -4,7 +4,7 @@ use crate::address::split_url;
 use crate::paths;
 use anyhow::{Context, Result, ensure};
 use headwater_client::internal::{node_url, parse_url};
-use headwater_metadata::{canonical_name, has_dot_segment};
+use headwater_node_metadata::{canonical_name, has_dot_segment};
 
 /// A stream, or a prefix of streams, on a server.
 #[derive(Clone, Debug)]

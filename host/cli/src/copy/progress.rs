@@ -1,7 +1,7 @@
 //! Counts what a copy has done, and prints it to stderr.
 
 use crate::output::format::{byte_size, plural};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::time::Duration;

@@ -170,7 +170,7 @@ struct Digest {
 impl Digest {
     fn add(&mut self, bytes: &[u8]) {
         self.length += bytes.len() as u64;
-        self.checksum = headwater_store::crc32c_append(self.checksum, bytes);
+        self.checksum = headwater_node_store::crc32c_append(self.checksum, bytes);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Paces the retries that the client cannot make by itself.
 
-use headwater_env::{Backoff, Env};
+use headwater_node_env::{Backoff, Env};
 use std::time::Duration;
 
 pub struct Retry<'a> {

@@ -6,7 +6,7 @@ use crate::output::format::sanitize;
 use anyhow::Result;
 use headwater_client::internal::Download;
 use headwater_client::{Client, Error, ErrorKind, Metadata, NOW, Stream};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use std::fmt;
 use std::time::Duration;
 

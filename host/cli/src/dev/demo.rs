@@ -5,9 +5,9 @@ use crate::local_cluster::LocalNode;
 use anyhow::Context;
 use futures_util::future::{join_all, try_join_all};
 use headwater_client::Stream;
-use headwater_env::Env;
-use headwater_node_api::nodes::{Node, UpdateNodeRequest};
-use headwater_node_api::rebalance::RebalanceRequest;
+use headwater_node_admin_api::nodes::{Node, UpdateNodeRequest};
+use headwater_node_admin_api::rebalance::RebalanceRequest;
+use headwater_node_env::Env;
 use serde_json::json;
 use std::time::Duration;
 

@@ -16,9 +16,9 @@ use clap::Args;
 use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
-use headwater_env::Env;
-use headwater_node_api::Exit;
-use headwater_node_api::values::shell_word;
+use headwater_node_admin_api::Exit;
+use headwater_node_admin_api::values::shell_word;
+use headwater_node_env::Env;
 use headwater_node_server::MemoryLimit;
 use serde_json::json;
 use std::io::Write;
@@ -85,7 +85,7 @@ pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
         return control::request(&args.dir, command).await;
     }
 
-    headwater_env::stderr::start_queue();
+    headwater_node_env::stderr::start_queue();
     // Before the nodes start, so that a signal never leaves them behind.
     let signalled = stop_signal();
 

@@ -3,7 +3,7 @@
 //! The CA's key is never stored, so a browser or system that trusts the CA trusts only this one certificate.
 
 use anyhow::{Context, Result};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use headwater_node_tls::{Certificate, Files, Role};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,

@@ -3,7 +3,7 @@
 use crate::output::print_file;
 use clap::{Args, Command};
 use clap_complete::Shell;
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
 
 /// Arguments of `headwater completions`.
 #[derive(Args)]

@@ -203,7 +203,7 @@ mod tests {
         let mut count = 0;
         for line in examples.lines().filter(|line| line.starts_with("  headwater ")) {
             let mut arguments: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
-            let env = headwater_env::Env::real();
+            let env = headwater_node_env::Env::real();
             let cli = crate::serve::arguments::complete(&env, crate::Cli::command(), &mut arguments).unwrap();
             if let Err(error) = crate::parse(cli, arguments) {
                 panic!("{line}: {error}");

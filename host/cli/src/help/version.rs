@@ -1,6 +1,6 @@
 //! The text of `--version`.
 
-use headwater_metadata::version::{LATEST, V14, to_protocol};
+use headwater_node_metadata::version::{LATEST, V14, to_protocol};
 use std::sync::LazyLock;
 
 /// The release, and then the formats that this build supports. The cluster version selects all stored formats.
@@ -10,6 +10,6 @@ pub static LONG: LazyLock<String> = LazyLock::new(|| {
         env!("CARGO_PKG_VERSION"),
         to_protocol(V14),
         to_protocol(LATEST),
-        headwater_policy::INTERFACE_VERSIONS.join(", ")
+        headwater_node_policy::INTERFACE_VERSIONS.join(", ")
     )
 });

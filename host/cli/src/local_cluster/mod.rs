@@ -11,7 +11,7 @@ use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
 use headwater_client::internal::Roots;
 use headwater_client::{Builder, Client};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use http::{Method, StatusCode};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

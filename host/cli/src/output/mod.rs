@@ -4,8 +4,8 @@ pub mod format;
 pub mod table;
 
 use crate::{capture, secrets};
-use headwater_env::stderr::format_line;
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
+use headwater_node_env::stderr::format_line;
 use serde_json::Value;
 use std::fmt;
 use std::io::{ErrorKind, IsTerminal, Write};
@@ -58,7 +58,7 @@ pub(crate) fn warning(message: &str) {
 
 fn write_stderr(line: &str) {
     if !capture::stderr(line) {
-        headwater_env::stderr::write(line.as_bytes());
+        headwater_node_env::stderr::write(line.as_bytes());
     }
 }
 
@@ -81,7 +81,7 @@ fn write(text: &str) {
     if error.kind() == ErrorKind::BrokenPipe {
         std::process::exit(Exit::Done as i32);
     }
-    headwater_env::stderr::exit_with(Exit::Error as i32, &format!("cannot write to stdout: {error}"));
+    headwater_node_env::stderr::exit_with(Exit::Error as i32, &format!("cannot write to stdout: {error}"));
 }
 
 /// Tells the user of a debug build, which the quick start makes, that its speed is not representative.

@@ -7,11 +7,11 @@ use crate::output::format::sanitize;
 use crate::output::{out, print_json};
 use anyhow::{Context, anyhow};
 use clap::Args;
-use headwater_env::Env;
 use headwater_guest_build::{JavaScriptPolicy, Toolchain, build_outside, check_no_imports, wrap};
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
+use headwater_node_env::Env;
+use headwater_node_policy::{CheckError, FuelBudget, MAX_COMPONENT_BYTES};
 use headwater_node_server::policy_source::{COMPONENT_HEADER, Source};
-use headwater_policy::{CheckError, FuelBudget, MAX_COMPONENT_BYTES};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -51,7 +51,7 @@ pub fn run(args: &BuildArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
         note!("warning: no cluster accepts this policy: {}", CheckError::TooLarge(component.len()));
     }
 
-    let digest = headwater_policy::digest_of(&component).to_string();
+    let digest = headwater_node_policy::digest_of(&component).to_string();
     match as_json {
         true => print_json(&json!({ "file": file, "size": component.len(), "digest": digest })),
         false => out!("{}: {} bytes, {digest}", file.display(), component.len()),

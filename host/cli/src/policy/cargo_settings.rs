@@ -2,8 +2,8 @@
 
 use super::files::read_text;
 use anyhow::{Context, Result, anyhow};
-use headwater_env::Env;
-use headwater_policy::FuelBudget;
+use headwater_node_env::Env;
+use headwater_node_policy::FuelBudget;
 use serde::Deserialize;
 use serde_json::Value;
 use std::path::Path;

@@ -4,10 +4,10 @@ use super::files::console;
 use crate::output::format::sanitize;
 use crate::output::{out, print_json};
 use anyhow::Context;
-use headwater_env::Env;
-use headwater_metadata::decision::Config;
-use headwater_node_api::Exit;
-use headwater_policy::{FuelBudget, Report, Trial, rules, shipped};
+use headwater_node_admin_api::Exit;
+use headwater_node_env::Env;
+use headwater_node_metadata::decision::Config;
+use headwater_node_policy::{FuelBudget, Report, Trial, rules, shipped};
 use serde_json::json;
 
 /// Checks a component for a cluster of this many nodes.
@@ -18,11 +18,12 @@ pub fn run(
     env: &Env,
     as_json: bool,
 ) -> anyhow::Result<Exit> {
-    let (report, cost) = headwater_policy::check(component, config, nodes, Some(console("")), &*env.clock)?;
+    let (report, cost) =
+        headwater_node_policy::check(component, config, nodes, Some(console("")), &*env.clock)?;
     let Report { description, needs_request, headers, missing_config, .. } = report;
     let total_fuel = report.place_fuel + cost.map_or(0, |cost| cost.load_fuel);
-    let digest = headwater_policy::digest_of(component).to_string();
-    let limits = headwater_policy::Limits::STANDARD;
+    let digest = headwater_node_policy::digest_of(component).to_string();
+    let limits = headwater_node_policy::Limits::STANDARD;
     let budget = FuelBudget::of(component)?;
     let place_limit = budget.scale(limits.place_fuel(nodes.max(1) * 10));
     let route_limit = budget.scale(limits.route_fuel);
@@ -61,7 +62,7 @@ pub fn run(
 
     out!("{} {}: {}", description.name, description.version, description.summary);
     out!("digest       {digest}");
-    out!("size         {} bytes of {}", report.size, headwater_policy::MAX_COMPONENT_BYTES);
+    out!("size         {} bytes of {}", report.size, headwater_node_policy::MAX_COMPONENT_BYTES);
     out!("exports      {}", report.exports.join(", "));
     let needs: Vec<_> =
         [("labels", description.needs.labels), ("load", description.needs.load), ("request", needs_request)]

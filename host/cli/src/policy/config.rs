@@ -3,7 +3,7 @@
 use crate::client::{AdminClient, decode};
 use crate::output::format::{cell, plural, short_digest};
 use crate::output::{print_file, print_json};
-use headwater_node_api::policies::{FailureMode, PolicyList, PolicySettings};
+use headwater_node_admin_api::policies::{FailureMode, PolicyList, PolicySettings};
 
 pub async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     let body = client.get("/admin/policies").await?;
@@ -28,7 +28,7 @@ pub fn print_summary(settings: &PolicySettings) {
         (0, FailureMode::Fallback) => return,
         (0, FailureMode::Refuse) => "no configuration".to_owned(),
         (size, _) => {
-            let digest = headwater_metadata::sha256(config.as_bytes()).to_string();
+            let digest = headwater_node_metadata::sha256(config.as_bytes()).to_string();
             format!("configuration {} ({})", short_digest(&digest), plural(size as u64, "byte"))
         }
     };

@@ -4,7 +4,7 @@ use crate::client::{AdminClient, decode};
 use crate::output::format::{cell, short_digest};
 use crate::output::{out, print_file, print_json};
 use anyhow::Context;
-use headwater_node_api::policies::{PolicyFailure, PolicyFailures};
+use headwater_node_admin_api::policies::{PolicyFailure, PolicyFailures};
 use headwater_node_protocol::time;
 use serde_json::json;
 

@@ -2,9 +2,9 @@
 
 use crate::output::format::escape;
 use anyhow::Context;
-use headwater_env::Env;
-use headwater_policy::scenario::Suite;
-use headwater_policy::{Console, Loaded, Trial, rules};
+use headwater_node_env::Env;
+use headwater_node_policy::scenario::Suite;
+use headwater_node_policy::{Console, Loaded, Trial, rules};
 use std::path::Path;
 use std::sync::Arc;
 

@@ -6,7 +6,7 @@ use crate::client::{AdminClient, decode};
 use crate::output::format::cell;
 use crate::output::{out, print_json, table};
 use crate::paths;
-use headwater_node_api::simulation::{SimulatedNode, Simulation, SimulationRequest};
+use headwater_node_admin_api::simulation::{SimulatedNode, Simulation, SimulationRequest};
 
 pub async fn run(
     client: &AdminClient,

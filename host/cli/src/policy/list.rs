@@ -3,8 +3,8 @@
 use crate::client::{AdminClient, decode};
 use crate::output::format::{cell, short_digest};
 use crate::output::{print_json, print_table};
-use headwater_metadata::Digest;
-use headwater_node_api::policies::{Policy, PolicyList};
+use headwater_node_admin_api::policies::{Policy, PolicyList};
+use headwater_node_metadata::Digest;
 
 pub async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     let body = client.get("/admin/policies").await?;

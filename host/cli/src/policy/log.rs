@@ -3,8 +3,8 @@
 use crate::client::{AdminClient, decode};
 use crate::output::format::{cell, plural, sanitize, short_digest};
 use crate::output::{print_json, print_table};
-use headwater_metadata::Digest;
-use headwater_node_api::policies::{AuditAction, AuditEntry, FailureMode, PolicyList};
+use headwater_node_admin_api::policies::{AuditAction, AuditEntry, FailureMode, PolicyList};
+use headwater_node_metadata::Digest;
 use headwater_node_protocol::time;
 
 const UNKNOWN: &str = "unknown";

@@ -4,8 +4,10 @@ use crate::client::{AdminClient, decode};
 use crate::output::format::{sanitize, short_digest};
 use crate::output::{self, out, print_json};
 use crate::paths;
-use headwater_node_api::policies::{ActivePolicy, PushQuery, PushedPolicy, RemovedPolicy, RollbackRequest};
-use headwater_policy::{CheckError, MAX_COMPONENT_BYTES};
+use headwater_node_admin_api::policies::{
+    ActivePolicy, PushQuery, PushedPolicy, RemovedPolicy, RollbackRequest,
+};
+use headwater_node_policy::{CheckError, MAX_COMPONENT_BYTES};
 use http::Method;
 use serde_json::Value;
 

@@ -34,8 +34,8 @@ pub use args::PolicyArgs;
 use crate::client::AdminFlags;
 use crate::output::print_json;
 use args::{ClusterCommand, OfflineCommand, PolicyCommand};
-use headwater_env::Env;
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
+use headwater_node_env::Env;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -59,7 +59,7 @@ fn run_offline(command: OfflineCommand, env: &Env, as_json: bool) -> anyhow::Res
             let source = files::Source::read(env, &path, config.as_deref())?;
             let component = build::component_of(&source, env)?;
             if !trusted && !source.is_code() {
-                headwater_policy::all_is_metered(&component)?;
+                headwater_node_policy::all_is_metered(&component)?;
             }
             check::run(&component, source.config.as_ref(), nodes, env, as_json)
         }

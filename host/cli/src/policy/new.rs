@@ -5,8 +5,8 @@
 use crate::output::{out, print_json};
 use anyhow::{Context, bail, ensure};
 use clap::{Args, ValueEnum};
-use headwater_env::Env;
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
+use headwater_node_env::Env;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -24,15 +24,15 @@ const FILES: [(&str, &str); 6] = [
 const TYPESCRIPT_NAME: &str = "my-policy";
 const TYPESCRIPT_FILES: [(&str, &str); 9] = [
     // jco's own version ranges admit dependencies that break it.
-    ("package-lock.json", include_str!("../../typescript/package-lock.json")),
-    ("package.json", include_str!("../../typescript/package.json")),
-    ("tsconfig.json", include_str!("../../typescript/tsconfig.json")),
-    (".gitignore", include_str!("../../typescript/gitignore.in")),
-    ("README.md", include_str!("../../typescript/README.md.in")),
-    ("src/headwater.ts", include_str!("../../typescript/src/headwater.ts")),
-    ("src/policy.ts", include_str!("../../typescript/src/policy.ts")),
-    ("src/policy.test.ts", include_str!("../../typescript/src/policy.test.ts")),
-    ("scenarios/basic.toml", include_str!("../../typescript/scenarios/basic.toml")),
+    ("package-lock.json", include_str!("../../sdk/typescript/package-lock.json")),
+    ("package.json", include_str!("../../sdk/typescript/package.json")),
+    ("tsconfig.json", include_str!("../../sdk/typescript/tsconfig.json")),
+    (".gitignore", include_str!("../../sdk/typescript/gitignore.in")),
+    ("README.md", include_str!("../../sdk/typescript/README.md.in")),
+    ("src/headwater.ts", include_str!("../../sdk/typescript/src/headwater.ts")),
+    ("src/policy.ts", include_str!("../../sdk/typescript/src/policy.ts")),
+    ("src/policy.test.ts", include_str!("../../sdk/typescript/src/policy.test.ts")),
+    ("scenarios/basic.toml", include_str!("../../sdk/typescript/scenarios/basic.toml")),
 ];
 
 /// Arguments of `headwater policy new`.

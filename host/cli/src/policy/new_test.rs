@@ -22,7 +22,7 @@ fn templates_render_to_a_valid_manifest_and_scenario() {
         }
         let find = |name| files.iter().find(|(path, _)| *path == name).map(|(_, text)| text.as_str());
         let scenario = find("scenarios/basic.toml").expect("a scenario");
-        headwater_policy::scenario::Suite::parse(scenario).expect("a scenario");
+        headwater_node_policy::scenario::Suite::parse(scenario).expect("a scenario");
         let manifest = find("Cargo.toml").expect("a manifest");
         let source = match sdk {
             Sdk::Embedded => "{ path = \"sdk\", features = [\"v3\", \"console\"] }",

@@ -6,10 +6,10 @@ use crate::output::{out, print_json};
 use crate::paths;
 use anyhow::{Context, Result, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use headwater_env::Env;
-use headwater_node_api::policies::{FailureMode, PolicyComponent, PolicyList};
-use headwater_node_api::values::shell_word;
-use headwater_policy::{CheckError, all_is_metered};
+use headwater_node_admin_api::policies::{FailureMode, PolicyComponent, PolicyList};
+use headwater_node_admin_api::values::shell_word;
+use headwater_node_env::Env;
+use headwater_node_policy::{CheckError, all_is_metered};
 use serde_json::json;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -23,7 +23,7 @@ pub async fn run(client: &AdminClient, env: &Env, policy: Option<String>, as_jso
 
     let component = BASE64_STANDARD.decode(component).unwrap_or_default();
     ensure!(
-        headwater_policy::digest_of(&component).to_string() == digest,
+        headwater_node_policy::digest_of(&component).to_string() == digest,
         "cannot pull the policy: the response does not match its digest; try again"
     );
 

@@ -3,7 +3,7 @@
 use super::bars::bar;
 use crate::output::format::{plural, sanitize};
 use crate::output::table::render;
-use headwater_policy::simulate::{NAMES, Setup, Share, Simulated, Split, Step, agreement};
+use headwater_node_rehearsal::simulate::{NAMES, Setup, Share, Simulated, Split, Step, agreement};
 use std::fmt::Write;
 
 /// Width of a full bar, in characters.
@@ -153,15 +153,15 @@ fn indented(table: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_metadata::decision::Config;
-    use headwater_policy::simulate::{parse_event, parse_nodes, simulate};
-    use headwater_policy::{Trial, builtin};
+    use headwater_node_metadata::decision::Config;
+    use headwater_node_policy::{Trial, builtin};
+    use headwater_node_rehearsal::simulate::{parse_event, parse_nodes, simulate};
 
     #[test]
     fn refused_streams_are_neither_moved_nor_balanced() {
         let config =
-            headwater_metadata::decision::Config::new("[[place]]\nprefix = '/'\nrequire.kind = 'gpu'");
-        let rules = Trial::load(headwater_policy::shipped::get("rules").unwrap(), &config).unwrap();
+            headwater_node_metadata::decision::Config::new("[[place]]\nprefix = '/'\nrequire.kind = 'gpu'");
+        let rules = Trial::load(headwater_node_policy::shipped::get("rules").unwrap(), &config).unwrap();
         let nodes = parse_nodes("a:1:kind=gpu,b:1").unwrap();
         let events =
             ["leave:a", "join:c:1:kind=gpu"].map(|event| parse_event(event, &nodes, &[]).unwrap()).into();

@@ -3,7 +3,7 @@
 use crate::client::{AdminClient, decode};
 use crate::output::format::{cell, plural, sanitize};
 use crate::output::{self, out, print_json, print_table};
-use headwater_node_api::routes::{PolicyRoutes, RouteDecision, last_seen};
+use headwater_node_admin_api::routes::{PolicyRoutes, RouteDecision, last_seen};
 
 /// More would scroll the rejections out of sight.
 pub(super) const TERMINAL_ROWS: usize = 40;

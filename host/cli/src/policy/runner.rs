@@ -5,10 +5,10 @@ use super::files::{Source, configure};
 use super::scenarios::Scenario;
 use crate::output::format::{escape, plural, sanitize};
 use anyhow::{Context, Result};
-use headwater_metadata::decision::Config;
-use headwater_node_api::outages::Survive;
-use headwater_policy::Loaded;
-use headwater_policy::scenario::{Line, Outcome};
+use headwater_node_admin_api::outages::Survive;
+use headwater_node_metadata::decision::Config;
+use headwater_node_policy::Loaded;
+use headwater_node_policy::scenario::{Line, Outcome};
 use serde_json::{Value, json};
 use std::fmt::Write;
 

@@ -3,8 +3,8 @@
 use super::files::{Kind, Source, read_scenario, read_text};
 use crate::output::format::sanitize;
 use anyhow::{Context, Result, ensure};
-use headwater_env::Env;
-use headwater_policy::scenario::Suite;
+use headwater_node_env::Env;
+use headwater_node_policy::scenario::Suite;
 use serde_json::Value;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf, absolute};

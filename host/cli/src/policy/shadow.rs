@@ -5,8 +5,8 @@ use super::routes::TERMINAL_ROWS;
 use crate::client::{AdminClient, decode};
 use crate::output::format::{cell, plural};
 use crate::output::{self, out, print_json, print_table};
-use headwater_node_api::routes::last_seen;
-use headwater_node_api::shadow::{
+use headwater_node_admin_api::routes::last_seen;
+use headwater_node_admin_api::shadow::{
     ShadowClass, ShadowPolicy, ShadowReport, ShadowRequest, ShadowStart, Tally,
 };
 use std::collections::BTreeMap;

@@ -8,13 +8,13 @@ use crate::output::{out, print_json};
 use crate::paths;
 use anyhow::{Context, ensure};
 use clap::Args;
-use headwater_env::Env;
-use headwater_node_api::Exit;
-use headwater_node_control::simulation;
-use headwater_policy::simulate::{
+use headwater_node_admin_api::Exit;
+use headwater_node_env::Env;
+use headwater_node_policy::{History, Trial, rules};
+use headwater_node_rehearsal::simulate::{
     Grouping, Named, Setup, Simulated, Split, agreement, parse_event, parse_nodes, recorded, replay, simulate,
 };
-use headwater_policy::{History, Trial, rules};
+use headwater_node_rehearsal::timeline;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
@@ -124,7 +124,7 @@ fn over_time(
     let script = args.timeline.script(env, setup, args.nodes_from.is_some(), &args.events)?;
     let mut runs = Vec::new();
     for (policy, component) in policies {
-        runs.push((policy.description(), simulation::run(policy, component, &script)?));
+        runs.push((policy.description(), timeline::run(policy, component, &script)?));
     }
     if as_json {
         let runs: Vec<_> =

@@ -8,12 +8,12 @@ use super::test_args::TestArgs;
 use crate::output::format::sanitize;
 use crate::output::{out, print_json};
 use anyhow::{Context, bail, ensure};
-use headwater_env::Env;
-use headwater_metadata::decision::Config;
-use headwater_node_api::Exit;
-use headwater_node_api::outages::Survive;
-use headwater_policy::Trial;
-use headwater_policy::rules::{UnreachedRule, hidden_routes, unreached_rules};
+use headwater_node_admin_api::Exit;
+use headwater_node_admin_api::outages::Survive;
+use headwater_node_env::Env;
+use headwater_node_metadata::decision::Config;
+use headwater_node_policy::Trial;
+use headwater_node_policy::rules::{UnreachedRule, hidden_routes, unreached_rules};
 use serde_json::json;
 use std::path::PathBuf;
 

@@ -5,7 +5,7 @@
 
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Args, Command, Error, FromArgMatches};
-use headwater_node_api::outages::Survive;
+use headwater_node_admin_api::outages::Survive;
 use std::path::{Path, PathBuf};
 
 /// Arguments of `headwater policy test`.

@@ -3,12 +3,12 @@
 use super::files::read_text;
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
-use headwater_env::Env;
-use headwater_metadata::AutoRebalance;
-use headwater_node_api::top::Top;
-use headwater_node_api::values::{self, show_duration};
-use headwater_node_control::simulation::{Change, Script, Workload};
-use headwater_policy::simulate::{Named, Setup, parse_event};
+use headwater_node_admin_api::top::Top;
+use headwater_node_admin_api::values::{self, show_duration};
+use headwater_node_env::Env;
+use headwater_node_metadata::AutoRebalance;
+use headwater_node_rehearsal::simulate::{Named, Setup, parse_event};
+use headwater_node_rehearsal::timeline::{Change, Script, Workload};
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -164,7 +164,7 @@ fn read_traffic(env: &Env, file: &Path) -> anyhow::Result<Workload> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_policy::simulate::parse_nodes;
+    use headwater_node_rehearsal::simulate::parse_nodes;
 
     fn times(events: &[&str]) -> Result<Vec<u64>, String> {
         let events: Vec<_> = events.iter().map(|event| (*event).to_owned()).collect();

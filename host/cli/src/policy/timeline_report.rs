@@ -5,9 +5,9 @@ use super::chart::{axis, columns};
 use super::report::{BAR_WIDTH, describe_split, warnings};
 use crate::output::format::plural;
 use crate::output::table;
-use headwater_node_control::simulation::{Change, NodeSample, Sample, Script, Timeline};
-use headwater_policy::Description;
-use headwater_policy::simulate::Event;
+use headwater_node_policy::Description;
+use headwater_node_rehearsal::simulate::Event;
+use headwater_node_rehearsal::timeline::{Change, NodeSample, Sample, Script, Timeline};
 use serde_json::{Value, json};
 use std::time::Duration;
 

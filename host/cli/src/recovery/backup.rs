@@ -9,10 +9,10 @@ use crate::{nesting, store_owner};
 use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
 use clap::Args;
-use headwater_env::Env;
-use headwater_node_api::{Exit, pins};
-use headwater_node_recovery::backup::{self, Pin};
-use headwater_store::Store;
+use headwater_node_admin_api::{Exit, pins};
+use headwater_node_env::Env;
+use headwater_node_restore::backup::{self, Pin};
+use headwater_node_store::Store;
 use http::{Method, StatusCode};
 
 /// Prefix of the store variables that apply only to the destination.

@@ -2,9 +2,9 @@
 
 use crate::output::format::sanitize;
 use anyhow::{Context, Result, ensure};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use headwater_node_server::input::store_url;
-use headwater_store::{Store, Stores, is_postgres_url};
+use headwater_node_store::{Store, Stores, is_postgres_url};
 use url::Url;
 
 /// Accepts the URL or path of a store that several processes can share.

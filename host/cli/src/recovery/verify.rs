@@ -5,9 +5,9 @@ use crate::output::format::{byte_size, plural, sanitize};
 use crate::output::{out, print_json};
 use anyhow::{Result, ensure};
 use clap::Args;
-use headwater_env::Env;
-use headwater_node_api::Exit;
-use headwater_node_recovery::verify::{Report, verify};
+use headwater_node_admin_api::Exit;
+use headwater_node_env::Env;
+use headwater_node_restore::verify::{Report, verify};
 use std::time::{Duration, UNIX_EPOCH};
 
 /// Arguments of `headwater verify`.

@@ -2,8 +2,8 @@
 
 use crate::output::format::{plural, sanitize};
 use crate::output::table;
-use headwater_node_api::outages::Outage;
-use headwater_node_api::rehearsal::Rehearsal;
+use headwater_node_admin_api::outages::Outage;
+use headwater_node_admin_api::rehearsal::Rehearsal;
 use std::collections::BTreeSet;
 
 const MAX_REASONS: usize = 3;

@@ -3,10 +3,10 @@
 use super::outages::reasons;
 use crate::client::AdminClient;
 use crate::output::format::plural;
-use headwater_env::Env;
-use headwater_node_api::diagnosis::{ClusterProblem, Severity};
-use headwater_node_api::outages::{Outage, Survive};
-use headwater_node_api::rehearsal::{Rehearsal, RehearsalRequest};
+use headwater_node_admin_api::diagnosis::{ClusterProblem, Severity};
+use headwater_node_admin_api::outages::{Outage, Survive};
+use headwater_node_admin_api::rehearsal::{Rehearsal, RehearsalRequest};
+use headwater_node_env::Env;
 
 const ADD_A_NODE: &str = "add or label a node that the policy permits for them, or relax the policy";
 

@@ -3,7 +3,7 @@
 use super::{config_file, data_directory};
 use anyhow::Result;
 use clap::{ArgMatches, Command};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use headwater_node_server::secret::Variables;
 use headwater_node_server::{Platform, SingleDefaults};
 use std::ffi::OsString;

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::error::ContextKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, Id};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use headwater_node_server::input::read_text;
 use std::any::TypeId;
 use std::collections::BTreeSet;

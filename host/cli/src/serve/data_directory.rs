@@ -1,7 +1,7 @@
 //! Chooses the data directory of `--single`, and says what to do about one that cannot be written.
 
 use anyhow::anyhow;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use headwater_node_server::{DirError, NodeError, Settings, TemporaryData};
 use rustix::fs::{Access, access};
 use std::io::ErrorKind;

@@ -24,7 +24,7 @@ pub fn select(arguments: &[OsString], error: Option<&anyhow::Error>) -> bool {
 
     let is_json = format.as_deref() == Some("json");
     if is_json {
-        headwater_env::stderr::set_format(json_line);
+        headwater_node_env::stderr::set_format(json_line);
     }
     is_json
 }

@@ -9,8 +9,8 @@ use crate::output::out;
 use crate::shutdown::{handle_signals, stdin_closed};
 use crate::{logging, nesting, store_owner, variables};
 use clap::Args;
-use headwater_env::Env;
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
+use headwater_node_env::Env;
 use headwater_node_server::config::ConfigError;
 use headwater_node_server::{Settings, secret};
 use std::path::PathBuf;
@@ -39,8 +39,8 @@ pub async fn run(ServeCommand { mut settings, config: _ }: ServeCommand, env: En
     }
 
     settings.process.memory_limit = settings.process.memory_limit.resolve(&env);
-    headwater_env::stderr::start_queue();
-    headwater_env::task::exit_on_critical_panic();
+    headwater_node_env::stderr::start_queue();
+    headwater_node_env::task::exit_on_critical_panic();
     logging::init(settings.telemetry.log_format);
     let signalled = handle_signals(|message| tracing::info!("{message}"));
     log_variables();

@@ -7,7 +7,7 @@ use super::lines::Lines;
 use super::signals::{self, STOP_SIGNALS, STOP_TIMEOUT, Stop};
 use anyhow::{Context, Result, bail};
 use headwater_client::{CloseReason, Producer, Stream};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use headwater_node_protocol::media::is_json;
 use rustix::process::Signal;
 use std::collections::VecDeque;

@@ -7,8 +7,8 @@ use super::run::RunArgs;
 use crate::credentials::Credentials;
 use clap::{Args, Subcommand, ValueEnum};
 use headwater_client::CloseReason;
-use headwater_metadata::MAX_CLOSE_AFTER;
-use headwater_node_api::values::duration;
+use headwater_node_admin_api::values::duration;
+use headwater_node_metadata::MAX_CLOSE_AFTER;
 use std::path::PathBuf;
 use std::time::Duration;
 

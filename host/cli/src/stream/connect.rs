@@ -4,7 +4,7 @@ use crate::credentials::{CaArgs, Credentials};
 use crate::output::format::sanitize;
 use headwater_client::internal::Token;
 use headwater_client::{Builder, Client, Error, ErrorKind};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use std::time::Duration;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -13,8 +13,8 @@ use crate::paths;
 use anyhow::{Context, Result};
 use futures_util::stream::{self, StreamExt};
 use headwater_client::{Client, ErrorKind};
-use headwater_env::Env;
-use headwater_metadata::{canonical_name, has_dot_segment};
+use headwater_node_env::Env;
+use headwater_node_metadata::{canonical_name, has_dot_segment};
 use headwater_node_server::config::ConfigError;
 use std::time::Duration;
 

@@ -2,8 +2,8 @@
 
 use clap::Args;
 use headwater_client::{History, NOW};
-use headwater_env::Env;
-use headwater_node_api::values::duration;
+use headwater_node_admin_api::values::duration;
+use headwater_node_env::Env;
 use headwater_node_protocol::time;
 use std::time::Duration;
 

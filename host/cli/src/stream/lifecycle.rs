@@ -3,7 +3,7 @@
 use crate::paths;
 use anyhow::bail;
 use headwater_client::{CloseReason, Closure, CreateOptions, Expiry, Stream};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use headwater_node_protocol::time;
 
 pub async fn create(

@@ -1,7 +1,7 @@
 //! Splits input into one record per line.
 
 use anyhow::{Context, Result, ensure};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use headwater_node_protocol::json::{is_utf16, strip_bom};
 use headwater_node_protocol::limits::MAX_BODY;
 use std::time::Duration;

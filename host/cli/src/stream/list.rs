@@ -7,8 +7,8 @@ use crate::output::out;
 use crate::paths;
 use clap::Args;
 use headwater_client::{Client, ListOptions};
-use headwater_env::Env;
-use headwater_node_api::streams::{ListStreamsQuery, Order, Stream, StreamPage};
+use headwater_node_admin_api::streams::{ListStreamsQuery, Order, Stream, StreamPage};
+use headwater_node_env::Env;
 use headwater_node_server::config::ConfigError;
 use std::fmt::Display;
 

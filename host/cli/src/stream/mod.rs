@@ -20,7 +20,7 @@ pub use args::StreamCommand;
 use crate::address::locate_stream;
 use crate::{paths, remedy};
 use args::UrlArgs;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use std::process::ExitCode;
 
 /// Runs a stream command.

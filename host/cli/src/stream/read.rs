@@ -5,7 +5,7 @@ use super::lifecycle::describe_closure;
 use crate::{output, paths};
 use anyhow::Context;
 use headwater_client::{Chunk, CloseReason, ErrorKind, NOW, Reader, START, Stream};
-use headwater_env::{Backoff, Env};
+use headwater_node_env::{Backoff, Env};
 use parking_lot::Mutex;
 use serde_json::value::RawValue;
 use std::sync::Arc;

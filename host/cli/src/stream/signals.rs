@@ -3,7 +3,7 @@
 use crate::shutdown::{DUPLICATE_WINDOW, has_terminal};
 use anyhow::{Context, Result};
 use futures_util::{Stream, StreamExt, stream};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use rustix::process::Signal;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
@@ -96,7 +96,7 @@ pub fn exit_status(signal: i32) -> u8 {
 pub fn exit_by(signal: Signal) -> ExitCode {
     let number = signal.as_raw();
     let status = exit_status(number);
-    headwater_env::stderr::flush();
+    headwater_node_env::stderr::flush();
     // The first process of a container survives its own signal.
     let script = format!("kill -{number} $$; exit {status}");
     let _ = Command::new("/bin/sh").env_clear().arg("-c").arg(script).exec();

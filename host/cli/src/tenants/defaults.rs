@@ -6,11 +6,11 @@ use crate::client::{AdminClient, AdminFlags, decode};
 use crate::output::format::{byte_size, cell};
 use crate::output::{print_json, print_table};
 use clap::{ArgGroup, Args, Subcommand};
-use headwater_env::Env;
-use headwater_metadata::canonical_name;
-use headwater_node_api::Exit;
-use headwater_node_api::defaults::{Defaults, DefaultsList, DefaultsRequest, PrefixQuery};
-use headwater_node_api::values::duration;
+use headwater_node_admin_api::Exit;
+use headwater_node_admin_api::defaults::{Defaults, DefaultsList, DefaultsRequest, PrefixQuery};
+use headwater_node_admin_api::values::duration;
+use headwater_node_env::Env;
+use headwater_node_metadata::canonical_name;
 use serde_json::Value;
 
 const PATH: &str = "/admin/defaults";

@@ -3,9 +3,9 @@
 use crate::client::{AdminFlags, decode};
 use crate::output::{out, print_json};
 use clap::Args;
-use headwater_env::Env;
-use headwater_node_api::Exit;
-use headwater_node_api::erasure::{Erasure, ErasureRequest};
+use headwater_node_admin_api::Exit;
+use headwater_node_admin_api::erasure::{Erasure, ErasureRequest};
+use headwater_node_env::Env;
 use std::time::{Duration, UNIX_EPOCH};
 
 const PATH: &str = "/admin/erasure";

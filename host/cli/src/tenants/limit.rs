@@ -1,7 +1,7 @@
 //! The flags of `defaults set` and `quota set`, each of which sets a limit, lifts it, or keeps it if omitted.
 
 use crate::output::format::sanitize;
-use headwater_node_api::values;
+use headwater_node_admin_api::values;
 use std::fmt::Display;
 
 /// The value of a flag. Empty for `none`.

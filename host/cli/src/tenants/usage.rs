@@ -7,9 +7,9 @@ use crate::output::{out, print_table};
 use crate::paths;
 use clap::Args;
 use headwater_client::{Usage, UsagePage};
-use headwater_env::Env;
-use headwater_node_api::Exit;
-use headwater_node_api::tenants::{MAX_LIMIT, UsageQuery};
+use headwater_node_admin_api::Exit;
+use headwater_node_admin_api::tenants::{MAX_LIMIT, UsageQuery};
+use headwater_node_env::Env;
 
 #[derive(Args)]
 pub struct UsageArgs {

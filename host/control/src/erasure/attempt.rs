@@ -6,13 +6,13 @@ use crate::orphans::delete_orphans;
 use crate::{Controller, gc};
 use futures_util::future::join_all;
 use futures_util::stream::{StreamExt, iter};
-use headwater_metadata::erasure::{Erased, ErasureCommand};
-use headwater_metadata::version::V18;
-use headwater_metadata::{Command, Retired, Session, View};
-use headwater_node_api::purge::PurgeStep;
+use headwater_node_admin_api::purge::PurgeStep;
+use headwater_node_metadata::erasure::{Erased, ErasureCommand};
+use headwater_node_metadata::version::V18;
+use headwater_node_metadata::{Command, Retired, Session, View};
+use headwater_node_store::collect;
 use headwater_node_stream::Streams;
 use headwater_node_stream::erase::{ObjectSizes, Progress};
-use headwater_store::collect;
 use std::time::Duration;
 
 /// How long a failover may delay an attempt.

@@ -6,11 +6,11 @@
 mod attempt;
 
 use crate::Controller;
-use headwater_env::Backoff;
-use headwater_metadata::View;
-use headwater_metadata::erasure::Erased;
-use headwater_metadata::version::{V17, V18};
-use headwater_node_api::purge::{Purge, PurgeStep};
+use headwater_node_admin_api::purge::{Purge, PurgeStep};
+use headwater_node_env::Backoff;
+use headwater_node_metadata::View;
+use headwater_node_metadata::erasure::Erased;
+use headwater_node_metadata::version::{V17, V18};
 use headwater_node_stream::Streams;
 use headwater_node_stream::erase::ObjectSizes;
 use parking_lot::Mutex;

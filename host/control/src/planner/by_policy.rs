@@ -4,8 +4,8 @@ use super::damping::{discount, discount_groups};
 use super::projection::{Projection, Unit};
 use super::spread::{Queue, Tenants};
 use super::{Options, Plan, Settling, Step, movable, without_slots};
-use headwater_metadata::decision::{Decision, Trigger};
-use headwater_metadata::{Candidate, NodeId, Ownership, Placement, Stream, View};
+use headwater_node_metadata::decision::{Decision, Trigger};
+use headwater_node_metadata::{Candidate, NodeId, Ownership, Placement, Stream, View};
 use std::collections::BTreeMap;
 
 /// Limit on the repetitions of a step whose moves can enable or rule out others.

@@ -3,8 +3,8 @@
 use super::damping::{Damping, discount};
 use super::spread::{Queue, Tenants};
 use super::{Plan, Step, fuller, movable, projected_candidates, projected_count, without_slots};
-use headwater_metadata::decision::{Decision, Trigger};
-use headwater_metadata::{Candidate, Stream, View};
+use headwater_node_metadata::decision::{Decision, Trigger};
+use headwater_node_metadata::{Candidate, Stream, View};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

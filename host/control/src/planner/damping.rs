@@ -1,8 +1,8 @@
 //! Keeps automatic rebalancing from moving streams too often or for too little gain.
 
 use super::{Plan, Settling};
-use headwater_metadata::decision::Trigger;
-use headwater_metadata::{StreamId, View};
+use headwater_node_metadata::decision::Trigger;
+use headwater_node_metadata::{StreamId, View};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

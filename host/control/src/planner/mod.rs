@@ -15,13 +15,12 @@ mod workload_tests;
 pub(crate) use damping::Damping;
 pub(crate) use rebalancer::Next;
 pub use rebalancer::Rebalancer;
-pub(crate) use single::drain;
-pub use single::explain;
+pub use single::{drain, explain};
 
 use crate::EvaluateError;
 use crate::assignment::Move;
-use headwater_metadata::decision::{Decision, Rates, Trigger};
-use headwater_metadata::{Candidate, Command, NodeId, Placement, Stream, StreamId, View};
+use headwater_node_metadata::decision::{Decision, Rates, Trigger};
+use headwater_node_metadata::{Candidate, Command, NodeId, Placement, Stream, StreamId, View};
 use headwater_node_peer::{ClusterTraffic, StreamSample};
 use headwater_node_stream::StreamLoad;
 use std::collections::BTreeMap;
@@ -148,7 +147,7 @@ fn measured_loads(view: &View, traffic: &ClusterTraffic) -> BTreeMap<NodeId, Rat
 }
 
 /// The streams that are open in a node's live session and have no pending transfer.
-pub(crate) fn open_streams(view: &View, node: NodeId) -> impl Iterator<Item = &Arc<Stream>> {
+pub fn open_streams(view: &View, node: NodeId) -> impl Iterator<Item = &Arc<Stream>> {
     let open = view.session_of(node).into_iter().flat_map(|session| view.open_in(session));
     open.filter_map(|id| view.stream(id)).filter(|it| it.transfer.is_none())
 }

@@ -1,8 +1,8 @@
 //! The cluster as it will be after the transfers planned so far, and the streams that move as one.
 
 use super::{Options, measured_loads, projected_candidates};
-use headwater_metadata::decision::{Context, Decision, Group, NodeContext, Rates, Traffic};
-use headwater_metadata::{Candidate, Needs, NodeId, Placement, Reported, Stream, View};
+use headwater_node_metadata::decision::{Context, Decision, Group, NodeContext, Rates, Traffic};
+use headwater_node_metadata::{Candidate, Needs, NodeId, Placement, Reported, Stream, View};
 use headwater_node_stream::StreamLoad;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,7 +3,7 @@
 use super::{Damping, Plan, Settling, Step, with_traffic};
 use crate::evaluate::Topology;
 use crate::plan::MAX_CONCURRENT_TRANSFERS;
-use headwater_metadata::{AutoRebalance, Ownership, Placement, StreamId, View};
+use headwater_node_metadata::{AutoRebalance, Ownership, Placement, StreamId, View};
 use headwater_node_peer::{AutoReport, ClusterTraffic};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

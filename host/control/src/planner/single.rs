@@ -1,8 +1,8 @@
 //! Decisions about streams one at a time. Unlike a rebalance, these do not look at all other streams.
 
 use super::{Plan, Step, measured_loads, projected_candidates};
-use headwater_metadata::decision::{Context, Decision, Rates, Traffic, Trigger};
-use headwater_metadata::{Candidate, NodeId, Placement, Stream, StreamId, View};
+use headwater_node_metadata::decision::{Context, Decision, Rates, Traffic, Trigger};
+use headwater_node_metadata::{Candidate, NodeId, Placement, Stream, StreamId, View};
 use headwater_node_peer::ClusterTraffic;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ const MAX_SEARCHED: usize = 1024;
 const MAX_FOLLOWERS: usize = 64;
 
 /// Plans transfers of `streams` away from `node`, and starts no further stream or group after `limit`.
-pub(crate) fn drain(
+pub fn drain(
     view: &View,
     node: NodeId,
     placement: &dyn Placement,

@@ -3,7 +3,7 @@
 //! A tenant is the first segment of a name. The same applies within it to the second segment, which covers names
 //! like `/tenants/acme/orders`.
 
-use headwater_metadata::{Candidate, NodeId};
+use headwater_node_metadata::{Candidate, NodeId};
 use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};

@@ -1,9 +1,9 @@
 //! Tests of constraints and damping. `assignment_test.rs` covers shares.
 
 use super::*;
-use headwater_metadata::decision::{PlaceRequest, Settings, Verdict};
-use headwater_metadata::testing::{Cluster, session, slots, three};
-use headwater_metadata::{
+use headwater_node_metadata::decision::{PlaceRequest, Settings, Verdict};
+use headwater_node_metadata::testing::{Cluster, session, slots, three};
+use headwater_node_metadata::{
     Digest, Entry, NativePlacement, Needs, Outcome, Position, Rejection, sha256, version,
 };
 use std::sync::LazyLock;
@@ -17,7 +17,7 @@ impl Placement for Policy {
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
         self.0(request)
     }
-    headwater_metadata::plain_placement!();
+    headwater_node_metadata::plain_placement!();
     fn engine(&self) -> Digest {
         Digest::BUILTIN
     }
@@ -58,7 +58,7 @@ fn cluster(counts: [u64; 3]) -> Cluster {
 
 /// Replaces the custom policy.
 pub(crate) fn activate_default(cluster: &mut Cluster) {
-    let (policy, component) = headwater_policy::builtin();
+    let (policy, component) = headwater_node_policy::builtin();
     let name = "least-ratio".into();
     let version = "1".into();
     let needs = Needs::default();

@@ -1,9 +1,9 @@
 //! Tests of tenants, groups and traffic. Traffic is placed by the SDK's rule, as `locality` does.
 
 use super::*;
-use headwater_metadata::decision::{GroupRequest, Inputs, PlaceRequest, Settings, Traffic, Verdict};
-use headwater_metadata::testing::{self, Cluster, session};
-use headwater_metadata::{
+use headwater_node_metadata::decision::{GroupRequest, Inputs, PlaceRequest, Settings, Traffic, Verdict};
+use headwater_node_metadata::testing::{self, Cluster, session};
+use headwater_node_metadata::{
     AutoRebalance, Digest, Entry, Needs, Outcome, Position, least_ratio, sha256, version,
 };
 use headwater_policy_sdk::v3 as sdk;
@@ -19,7 +19,7 @@ enum Policy {
 }
 
 impl Placement for Policy {
-    fn inputs(&self, _: Digest, _: &headwater_metadata::decision::Config) -> Inputs {
+    fn inputs(&self, _: Digest, _: &headwater_node_metadata::decision::Config) -> Inputs {
         Inputs { traffic: *self == Policy::Locality, groups: *self == Policy::Rooms }
     }
     fn group(&self, request: &GroupRequest<'_>) -> Result<Option<Arc<str>>, Verdict> {
@@ -47,7 +47,7 @@ impl Placement for Policy {
         };
         node.map_or_else(|| Verdict::Refuse("needs node 1".into()), |it| Verdict::Node(NodeId(it), "".into()))
     }
-    fn observer(&self) -> &dyn headwater_metadata::PlacementObserver {
+    fn observer(&self) -> &dyn headwater_node_metadata::PlacementObserver {
         &()
     }
     fn engine(&self) -> Digest {

@@ -1,8 +1,8 @@
 //! The trigger for a policy that exceeds its configured fault limit. Each node counts its own faults.
 
 use crate::Controller;
-use headwater_metadata::decision::OnFailure;
-use headwater_metadata::{Active, Command, Digest};
+use headwater_node_metadata::decision::OnFailure;
+use headwater_node_metadata::{Active, Command, Digest};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 

@@ -7,7 +7,7 @@ mod probation;
 
 use crate::Controller;
 use fault_limit::{FaultLimit, fault_counts};
-use headwater_metadata::{Command, NodeId, Outcome};
+use headwater_node_metadata::{Command, NodeId, Outcome};
 use probation::Probation;
 use std::sync::Arc;
 use std::time::Duration;

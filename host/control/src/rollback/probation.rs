@@ -4,10 +4,9 @@
 //! probation on its own monotonic clock.
 
 use crate::Controller;
-use crate::rehearsal::Harm;
-use headwater_metadata::decision::Event;
-use headwater_metadata::{Command, NodeId, Ownership, Placement, Stream, StreamId, View};
-use headwater_policy::{Planner, Purpose};
+use headwater_node_metadata::decision::{Event, Harm};
+use headwater_node_metadata::{Command, NodeId, Ownership, Placement, Stream, StreamId, View};
+use headwater_node_policy::{Planner, Purpose};
 use std::sync::Arc;
 use std::time::Duration;
 

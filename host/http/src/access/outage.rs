@@ -2,8 +2,8 @@
 
 use crate::frontend::Frontend;
 use crate::shared::Shared;
-use headwater_env::BoxFuture;
-use headwater_metadata::version::V20;
+use headwater_node_env::BoxFuture;
+use headwater_node_metadata::version::V20;
 use headwater_node_peer::announce_outage;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 
 use crate::route::PolicyInput;
 use headwater_node_auth::{Authenticator, Denial, Identity, Refusal, signature};
+use headwater_node_policy::RequestSource;
 use headwater_node_protocol::fields;
-use headwater_policy::RequestSource;
 use http::{header, request};
 
 /// Records a request that `auth` has denied.

@@ -6,7 +6,7 @@
 use super::outbox::Outbox;
 use crate::shared::Shared;
 use bytes::Bytes;
-use headwater_env::Clock;
+use headwater_node_env::Clock;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;

@@ -38,7 +38,7 @@ pub use slow::{SlowClients, Watch};
 
 use crate::conn::write_limit::TlsBuffers;
 use crate::shared::Shared;
-use headwater_env::{Env, add};
+use headwater_node_env::{Env, add};
 use memory::{MemoryOptions, Pressure};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -54,7 +54,7 @@ const HEADROOM: usize = 1 << 20;
 /// What a slow client's small frame and small TLS record take together, beyond [`ALLOWANCE`].
 const TLS_ALLOWANCE: usize = 3 << 10;
 
-headwater_env::counters! {
+headwater_node_env::counters! {
     /// Counters of what a node does to stay within its memory limit.
     CapacityCounters, CapacityCounterSnapshot {
         /// Requests refused because there was no memory for their headers or their response.

@@ -3,7 +3,7 @@
 use super::memory::LOW_MEMORY;
 use super::shares::Shares;
 use crate::conn::metered::SocketState;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use parking_lot::Mutex;
 use std::net::IpAddr;
 use std::sync::Arc;

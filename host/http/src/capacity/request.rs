@@ -7,7 +7,7 @@ use super::memory::{LOW_MEMORY, Pressure};
 use super::overload::ClientConnection;
 use crate::error::{Problem, RETRY_AFTER};
 use crate::shared::Shared;
-use headwater_env::count;
+use headwater_node_env::count;
 use http::{Request, Version};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

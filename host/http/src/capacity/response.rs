@@ -14,7 +14,7 @@ use crate::error::{Problem, RETRY_AFTER};
 use crate::shared::Shared;
 use bytes::Bytes;
 use futures_util::future::AbortHandle;
-use headwater_env::count;
+use headwater_node_env::count;
 use http::{Response, header};
 use http_body::{Frame, SizeHint};
 use http_body_util::BodyExt;

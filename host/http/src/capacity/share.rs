@@ -1,8 +1,8 @@
 //! A fixed share of memory for bodies. While it is short, slow clients keep at most half of it.
 
 use super::slow::{SlowClients, Watch};
-use headwater_env::Env;
-use headwater_store::Budget;
+use headwater_node_env::Env;
+use headwater_node_store::Budget;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -124,7 +124,7 @@ impl<T: Send + 'static> Parked<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_env::sim::World;
+    use headwater_node_env::sim::World;
 
     #[tokio::test(start_paused = true)]
     async fn slow_clients_keep_half_of_a_share_that_others_need() {

@@ -1,6 +1,6 @@
 //! The clients that hold memory while the node waits for them, and the means to take it back.
 
-use headwater_env::{Clock, Env};
+use headwater_node_env::{Clock, Env};
 use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -119,7 +119,7 @@ impl Drop for Watch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_env::sim::World;
+    use headwater_node_env::sim::World;
 
     #[tokio::test(start_paused = true)]
     async fn only_as_many_slow_holders_as_needed_are_evicted() {

@@ -11,7 +11,7 @@ use crate::upload::Source;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{FuturesUnordered, poll_fn};
-use headwater_env::count;
+use headwater_node_env::count;
 use headwater_node_peer::ForwardBody;
 use http::{Method, Request, Response};
 use http_body_util::{BodyExt, StreamBody};
@@ -80,7 +80,7 @@ async fn respond(
     request: Result<Request<Bytes>, Malformed>,
 ) -> (u64, Response<Bytes>) {
     count(&frontend.shared.counters.relayed_here);
-    headwater_env::fail_point_blocking!("http.batch.received");
+    headwater_node_env::fail_point_blocking!("http.batch.received");
     let response = match request {
         Ok(request) => {
             let is_open = frontend.shared.log.view().is_open_name(request.uri().path());

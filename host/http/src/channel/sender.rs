@@ -5,8 +5,8 @@
 use super::frame::{self, Frame, Frames};
 use super::{MAX_IN_FLIGHT, MAX_QUEUED, METHOD, take_batch};
 use bytes::Bytes;
-use headwater_env::Env;
-use headwater_metadata::{NodeId, Session};
+use headwater_node_env::Env;
+use headwater_node_metadata::{NodeId, Session};
 use headwater_node_peer::{ForwardBody, Peers};
 use headwater_node_transport::PeerError;
 use http::{HeaderName, HeaderValue, Request, Response, StatusCode};
@@ -195,9 +195,9 @@ fn broken(node: NodeId, why: impl ToString) -> PeerError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_env::BoxFuture;
-    use headwater_env::sim::World;
-    use headwater_metadata::Epoch;
+    use headwater_node_env::BoxFuture;
+    use headwater_node_env::sim::World;
+    use headwater_node_metadata::Epoch;
     use headwater_node_transport::full;
     use tokio::sync::mpsc;
 

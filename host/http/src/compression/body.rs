@@ -3,7 +3,7 @@
 use super::encoder::Encoder;
 use crate::body::{Body, BoxError};
 use bytes::Bytes;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use std::sync::Arc;

@@ -14,7 +14,7 @@ use crate::body::Body;
 use crate::etag;
 use body::Compressor;
 use encoder::Encoder;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use http::{HeaderValue, Response, StatusCode, header, request};
 use negotiate::Coding;
 use std::sync::Arc;

@@ -7,7 +7,7 @@ use http_body_util::{BodyExt, StreamBody};
 use std::io::{self, Read};
 
 fn one_encoder() -> Compression {
-    Compression::new(headwater_env::sim::World::new(1).env("n1"), ENCODER_BYTES)
+    Compression::new(headwater_node_env::sim::World::new(1).env("n1"), ENCODER_BYTES)
 }
 
 fn accepting(coding: &str) -> request::Parts {

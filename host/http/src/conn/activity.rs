@@ -3,7 +3,7 @@
 use super::connection::{Ended, Timeouts};
 use super::{chunked, executor};
 use bytes::Bytes;
-use headwater_env::Clock;
+use headwater_node_env::Clock;
 use http::Response;
 use http_body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;

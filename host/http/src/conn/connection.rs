@@ -8,8 +8,8 @@ use crate::conn::activity::{Activity, InFlight, track};
 use crate::conn::executor;
 use crate::conn::socket::{PREFACE, Socket};
 use bytes::Bytes;
-use headwater_env::wake::Relay;
-use headwater_env::{Connection, Env};
+use headwater_node_env::wake::Relay;
+use headwater_node_env::{Connection, Env};
 use http::{Request, Response, StatusCode};
 use http_body::Body;
 use hyper::body::Incoming;
@@ -217,7 +217,7 @@ pub async fn part(mut io: Box<dyn Connection>, env: &Env) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_env::sim::World;
+    use headwater_node_env::sim::World;
     use http_body_util::{BodyExt, Full};
 
     const TIMEOUTS: Timeouts = Timeouts {

@@ -2,7 +2,7 @@
 
 use super::connection::Timeouts;
 use futures_util::future::{AbortHandle, Abortable};
-use headwater_env::{Clock, Env};
+use headwater_node_env::{Clock, Env};
 use std::cell::Cell;
 use std::pin::pin;
 use std::time::Duration;

@@ -15,7 +15,7 @@ use crate::fanout::deliverable;
 use crate::frontend::Frontend;
 use crate::process::ProcessRoutes;
 use crate::shared::Shared;
-use headwater_env::{BoxFuture, Connection, Env, Listener, count};
+use headwater_node_env::{BoxFuture, Connection, Env, Listener, count};
 use headwater_node_protocol::headers::mark_https;
 use headwater_node_protocol::limits::{self, CLIENT_TIMEOUT, MAX_HEAD};
 use http::Request;
@@ -259,7 +259,7 @@ mod tests {
     use crate::body::Body;
     use ::http::Response;
     use bytes::Bytes;
-    use headwater_env::sim::World;
+    use headwater_node_env::sim::World;
     use http_body_util::{BodyExt, Full, StreamBody};
     use hyper::body::Frame;
     use hyper::client::conn::http2::{self, SendRequest};

@@ -13,7 +13,7 @@ use crate::capacity::{ALLOWANCE, BLOCKED_BYTES, Charge, Use, Watch};
 use crate::handlers::live;
 use crate::shared::Shared;
 use futures_util::task::AtomicWaker;
-use headwater_env::{Clock, Connection, Env, count};
+use headwater_node_env::{Clock, Connection, Env, count};
 use http::Method;
 use parking_lot::Mutex;
 use std::io;

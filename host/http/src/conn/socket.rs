@@ -4,7 +4,7 @@ use super::activity::Activity;
 use super::connection::{Ended, ended, part};
 use super::rejection;
 use bytes::{Buf, Bytes};
-use headwater_env::{Connection, Env};
+use headwater_node_env::{Connection, Env};
 use http::{Response, StatusCode};
 use std::io;
 use std::pin::Pin;

@@ -8,7 +8,7 @@ use crate::process::probe::Probe;
 use crate::request::is_event_source;
 use crate::response;
 use crate::shared::Shared;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use http::{HeaderValue, Request, Response, header, request};
 use hyper::body::Incoming;
 use std::sync::Arc;

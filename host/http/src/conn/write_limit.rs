@@ -125,7 +125,7 @@ mod tests {
     use super::*;
     use crate::capacity::overload::Admission;
     use futures_util::FutureExt;
-    use headwater_env::sim::World;
+    use headwater_node_env::sim::World;
     use std::net::Ipv4Addr;
     use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter, DuplexStream};
 

@@ -2,7 +2,7 @@
 //!
 //! Scheduling each connection would fill every thread's queue with readers, ahead of appends and heartbeats.
 
-use headwater_env::BoxFuture;
+use headwater_node_env::BoxFuture;
 use parking_lot::Mutex;
 use std::cell::RefCell;
 use std::future::poll_fn;

@@ -8,8 +8,8 @@ use super::push::Receiver;
 use super::query::{Extent, ReadError};
 use super::source::Source;
 use bytes::Bytes;
-use headwater_env::count;
-use headwater_metadata::Position;
+use headwater_node_env::count;
+use headwater_node_metadata::Position;
 use headwater_node_protocol::sse::{Encoder, State};
 use headwater_node_stream::ReadFrom;
 use std::collections::VecDeque;
@@ -304,7 +304,7 @@ impl Feed<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_metadata::StreamId;
+    use headwater_node_metadata::StreamId;
     use headwater_node_protocol::sse::Encoding;
 
     fn extent(start: u64, length: usize) -> Extent {

@@ -21,7 +21,7 @@ pub use feed::MAX_PIECE;
 pub use query::ReadError;
 pub use reader::{Audiences, Next, Reader};
 
-headwater_env::counters! {
+headwater_node_env::counters! {
     /// Counters of the reads behind long-polls and SSE responses.
     FanoutCounters, FanoutCounterSnapshot {
         /// Reads that this node sent to a stream's owner for its live readers.

@@ -9,7 +9,7 @@ use crate::counters::Gauge;
 use crate::shared::Shared;
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::{Stream, StreamExt, stream};
-use headwater_metadata::{Position, StreamId};
+use headwater_node_metadata::{Position, StreamId};
 use headwater_node_stream::{Attachment, Body, NewBytes};
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use super::push::MAX_PUSH;
 use crate::error::hide_store_error;
 use crate::shared::Shared;
 use futures_util::{StreamExt, stream};
-use headwater_metadata::{CloseReason, NodeId, Position, StreamId};
+use headwater_node_metadata::{CloseReason, NodeId, Position, StreamId};
 use headwater_node_stream::{Body, Read, ReadFrom, StreamError};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

@@ -13,8 +13,8 @@ use crate::shared::Shared;
 use crate::target::Target;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use headwater_env::count;
-use headwater_metadata::{CloseReason, NodeId, Position, StreamId};
+use headwater_node_env::count;
+use headwater_node_metadata::{CloseReason, NodeId, Position, StreamId};
 use headwater_node_stream::{Attachment, Body, CountedReader, NewBytes, Read, ReadFrom};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -92,7 +92,7 @@ impl Audience {
         let started = self.confirmations.load(SeqCst);
         let is_fresh = |number: u64| {
             // Planted bug: see tests/simulation/workloads/planted.rs.
-            headwater_env::fail_point_blocking!("bug.stale_tail", {
+            headwater_node_env::fail_point_blocking!("bug.stale_tail", {
                 return number >= started;
             });
             number > started

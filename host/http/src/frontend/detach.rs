@@ -2,7 +2,7 @@
 
 use crate::body::Body;
 use crate::shared::Shared;
-use headwater_env::BoxFuture;
+use headwater_node_env::BoxFuture;
 use http::Response;
 use std::pin::Pin;
 use std::sync::Arc;

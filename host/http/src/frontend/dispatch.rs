@@ -10,12 +10,12 @@ use crate::observation::{Observation, RequestKind};
 use crate::request::{Sender, check_target, parse_head, spelling};
 use crate::route::{PolicyInput, Resends, Router};
 use crate::{cors, response};
-use headwater_env::{boxed, count};
-use headwater_metadata::canonical_name;
-use headwater_metadata::version::V20;
 use headwater_node_auth::Permission;
+use headwater_node_env::{boxed, count};
+use headwater_node_metadata::canonical_name;
+use headwater_node_metadata::version::V20;
+use headwater_node_policy::Operation;
 use headwater_node_protocol::{headers, name};
-use headwater_policy::Operation;
 use http::{HeaderValue, Method, Response, request};
 
 impl Frontend {

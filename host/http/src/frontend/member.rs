@@ -8,7 +8,7 @@ use crate::request::Sender;
 use crate::response;
 use crate::upload::Source;
 use bytes::Bytes;
-use headwater_env::boxed;
+use headwater_node_env::boxed;
 use http::{Method, Request, Response};
 
 impl Frontend {

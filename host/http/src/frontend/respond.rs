@@ -17,7 +17,7 @@ use crate::route::PolicyInput;
 use crate::upload::Source;
 use crate::{access, cors, response};
 use futures_util::future::Either;
-use headwater_env::{count, limit_disk_reads};
+use headwater_node_env::{count, limit_disk_reads};
 use headwater_node_peer::ForwardBody;
 use headwater_node_protocol::headers::names;
 use headwater_node_protocol::limits::REQUEST_TIMEOUT;
@@ -104,7 +104,7 @@ impl Frontend {
             let handler = pin!(self.dispatch(sender, &head, &id, &mut exchange, &mut observation));
             let handler = limit_disk_reads(handler, || self.may_read_disk(head.uri.path()));
             // Proposals carry the request id to the leader's log.
-            headwater_raft::as_request(id.clone(), handler.instrument(span)).await
+            headwater_node_raft::as_request(id.clone(), handler.instrument(span)).await
         };
 
         let mut response = result.unwrap_or_else(|problem| self.error_response(problem, sender, &head));
@@ -220,7 +220,7 @@ impl Frontend {
         let policies = &self.shared.policies;
         head.method == Method::GET
             && policies.routes_by_request()
-            && policies.reads_depend_on_client(&headwater_metadata::canonical_name(head.uri.path()))
+            && policies.reads_depend_on_client(&headwater_node_metadata::canonical_name(head.uri.path()))
     }
 
     fn count_response(&self, sender: Sender, status: StatusCode) {

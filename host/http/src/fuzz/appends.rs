@@ -1,6 +1,6 @@
 //! The body of `POST {root}/__ds/appends`.
 
-use headwater_metadata::canonical_name;
+use headwater_node_metadata::canonical_name;
 use headwater_node_protocol::appends::{ENTRY_HEADERS, parse};
 
 /// Parses arbitrary bytes. No entry may leave the root, reach another route or set another header.

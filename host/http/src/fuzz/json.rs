@@ -1,6 +1,6 @@
 //! Compares the JSON splitter, boundary scanner and SSE encoder with serde_json.
 
-use headwater_metadata::{Position, StreamId};
+use headwater_node_metadata::{Position, StreamId};
 use headwater_node_protocol::json::{EmptyArray, split};
 use headwater_node_protocol::limits::MAX_DEPTH;
 use headwater_node_protocol::messages::{Boundaries, Scan, Skipped};

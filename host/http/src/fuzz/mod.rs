@@ -13,7 +13,7 @@ mod requests;
 
 pub use appends::check as appends;
 pub use batches::check as batches;
-pub use headwater_store::{fuzz_password_file as password_file, fuzz_postgres_url as postgres_url};
+pub use headwater_node_store::{fuzz_password_file as password_file, fuzz_postgres_url as postgres_url};
 pub use json::check as json;
 pub use last_messages::check as last_messages;
 pub use requests::check as requests;

@@ -5,7 +5,7 @@ use crate::etag;
 use crate::response;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
-use headwater_metadata::{CloseReason, Expiry, Position};
+use headwater_node_metadata::{CloseReason, Expiry, Position};
 use headwater_node_protocol::headers::{self, names};
 use headwater_node_protocol::media::is_json;
 use headwater_node_protocol::offset::{self, Lineage};

@@ -1,7 +1,7 @@
 //! `If-Match` on an append. The stream checks it atomically, as the tail that the append expects. Pure.
 
 use crate::etag;
-use headwater_metadata::Position;
+use headwater_node_metadata::Position;
 use headwater_node_protocol::offset::Lineage;
 use headwater_node_stream::{Appended, NOWHERE, StreamError};
 use http::HeaderMap;

@@ -1,7 +1,7 @@
 //! Splits JSON bodies into messages without delaying other requests.
 
 use bytes::Bytes;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use headwater_node_protocol::InvalidBody;
 use headwater_node_protocol::json::{self, EmptyArray};
 use std::sync::Arc;

@@ -3,9 +3,9 @@
 use super::subscriptions::json_response;
 use crate::body::Body;
 use crate::error::Problem;
-use headwater_metadata::canonical_name;
 use headwater_node_auth::signature::{MAX_LIFETIME, PARAMETER};
 use headwater_node_auth::{Authenticator, Grant};
+use headwater_node_metadata::canonical_name;
 use headwater_node_protocol::{headers, json, name, time};
 use http::{Response, StatusCode, request};
 use serde::Deserialize;

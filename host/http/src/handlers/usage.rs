@@ -4,7 +4,7 @@ use super::subscriptions::json_response;
 use crate::body::Body;
 use crate::error::Problem;
 use crate::shared::Shared;
-use headwater_node_api::tenants::{UsageQuery, UsageReport, without_slash};
+use headwater_node_admin_api::tenants::{UsageQuery, UsageReport, without_slash};
 use headwater_node_auth::{Denial, Grant, Permission, Prefix};
 use http::{Response, StatusCode};
 use serde_json::json;

@@ -5,14 +5,14 @@ pub mod spelling;
 pub mod user_agent;
 
 use crate::error::Problem;
-use headwater_metadata::{CloseAfter, CloseOptions};
+use headwater_node_metadata::{CloseAfter, CloseOptions};
+use headwater_node_policy::Operation;
 use headwater_node_protocol::headers::{self, Fork, names};
 use headwater_node_protocol::history::{self, History};
 use headwater_node_protocol::limits::MAX_TARGET;
 use headwater_node_protocol::offset::Offset;
 use headwater_node_protocol::query::{self, Live, Query};
 use headwater_node_protocol::{closing, fields, name};
-use headwater_policy::Operation;
 use http::{Method, Uri, header, request};
 use present::Present;
 

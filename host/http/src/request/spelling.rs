@@ -1,8 +1,8 @@
 //! Handles request paths that are not in canonical form. Pure.
 
 use crate::error::Problem;
-use headwater_metadata::version::V15;
-use headwater_metadata::{View, canonical_name};
+use headwater_node_metadata::version::V15;
+use headwater_node_metadata::{View, canonical_name};
 use http::Uri;
 use percent_encoding::{CONTROLS, percent_decode_str, utf8_percent_encode};
 use std::borrow::Cow;

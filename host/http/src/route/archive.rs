@@ -5,9 +5,9 @@ use crate::body::Body;
 use crate::error::Problem;
 use crate::shared::Shared;
 use crate::target::Target;
-use headwater_metadata::{Retention, StreamId};
+use headwater_node_metadata::{Retention, StreamId};
+use headwater_node_policy::Operation;
 use headwater_node_protocol::offset::Offset;
-use headwater_policy::Operation;
 use http::Response;
 
 type Served = Result<Response<Body>, Problem>;

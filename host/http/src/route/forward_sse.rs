@@ -11,7 +11,7 @@ use crate::error::Problem;
 use crate::shared::Shared;
 use bytes::Bytes;
 use futures_util::stream::try_unfold;
-use headwater_env::{BoxFuture, count};
+use headwater_node_env::{BoxFuture, count};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use std::sync::Arc;

@@ -5,7 +5,7 @@ use crate::capacity::overload::ClientConnection;
 use crate::request::Sender;
 use crate::shared::Shared;
 use headwater_node_auth::signature;
-use headwater_policy::{RequestSource, normalize_host};
+use headwater_node_policy::{RequestSource, normalize_host};
 use http::{header, request};
 use std::borrow::Cow;
 use std::net::IpAddr;

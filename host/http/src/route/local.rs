@@ -5,10 +5,10 @@ use crate::body::Body;
 use crate::error::Problem;
 use crate::handlers::stream::{Failure, Handler};
 use crate::target::Target;
-use headwater_env::{boxed, count};
-use headwater_metadata::decision::PlacementCause;
-use headwater_metadata::{Digest, NodeId};
-use headwater_policy::Operation;
+use headwater_node_env::{boxed, count};
+use headwater_node_metadata::decision::PlacementCause;
+use headwater_node_metadata::{Digest, NodeId};
+use headwater_node_policy::Operation;
 use http::{Response, StatusCode};
 use std::time::Duration;
 

@@ -29,10 +29,10 @@ use crate::observation::Observation;
 use crate::request::StreamRequest;
 use crate::shared::Shared;
 use crate::target::Target;
-use headwater_env::{boxed, count};
-use headwater_metadata::{Digest, Effective, NodeId, Stream, View};
+use headwater_node_env::{boxed, count};
+use headwater_node_metadata::{Digest, Effective, NodeId, Stream, View};
+use headwater_node_policy::{Action, Decision, Ownership};
 use headwater_node_stream::{has_to_be_placed, may_revive, should_reopen_here};
-use headwater_policy::{Action, Decision, Ownership};
 use http::{HeaderValue, Response, request};
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,7 +87,7 @@ impl Router<'_> {
             match repeat {
                 Repeat::ForMemory(bytes) => boxed(|| self.wait_for_memory(bytes)).await?,
                 Repeat::AfterFailure => {
-                    headwater_env::fail_point_blocking!("http.resend");
+                    headwater_node_env::fail_point_blocking!("http.resend");
                     boxed(|| self.shared.wait_for_view(self.view_index)).await;
                 }
             }

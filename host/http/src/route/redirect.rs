@@ -2,7 +2,7 @@
 
 use crate::body::Body;
 use crate::response;
-use headwater_metadata::{Digest, NodeId};
+use headwater_node_metadata::{Digest, NodeId};
 use headwater_node_protocol::headers::names;
 use http::{HeaderValue, Response, StatusCode, header};
 

@@ -13,13 +13,13 @@ use crate::request::user_agent::{self, FOLLOW_REDIRECTS};
 use crate::request::{Sender, is_event_source};
 use crate::settings::Routing;
 use crate::upload::Upload;
-use headwater_env::{add, boxed, count};
-use headwater_metadata::version::{V15, V16, V19, V20};
-use headwater_metadata::{Effective, NodeId, StreamEpoch, StreamId, View};
+use headwater_node_env::{add, boxed, count};
+use headwater_node_metadata::version::{V15, V16, V19, V20};
+use headwater_node_metadata::{Effective, NodeId, StreamEpoch, StreamId, View};
+use headwater_node_policy::{Action, Decision, Operation, RequestSource};
 use headwater_node_protocol::headers;
 use headwater_node_protocol::limits::REQUEST_TIMEOUT;
 use headwater_node_protocol::query::Live;
-use headwater_policy::{Action, Decision, Operation, RequestSource};
 use http::{HeaderMap, Response, StatusCode, header, request};
 use std::time::Duration;
 

@@ -8,7 +8,7 @@ use crate::request::Sender;
 use crate::request::user_agent;
 use crate::response;
 use crate::shared::Shared;
-use headwater_env::count;
+use headwater_node_env::count;
 use headwater_node_protocol::headers::{self, names};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header, request};
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! The routing state machine. Pure: [`Router`](super::Router) gathers the facts and performs the steps.
 
 use crate::request::Sender;
-use headwater_metadata::NodeId;
-use headwater_policy::{Decision, Operation};
+use headwater_node_metadata::NodeId;
+use headwater_node_policy::{Decision, Operation};
 use std::time::Duration;
 
 /// Added to the delay each time a stream turns out to have moved again.

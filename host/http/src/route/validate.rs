@@ -5,9 +5,9 @@
 //! state, so the second case is checked on fresh instances. Otherwise the native rule decides. A rejection
 //! always stands.
 
-use headwater_metadata::{Digest, Effective, NodeId, Stream, StreamId, View};
+use headwater_node_metadata::{Digest, Effective, NodeId, Stream, StreamId, View};
+use headwater_node_policy::{Action, Decision, Memory, Operation, Ownership, RouteOutcome, native_route};
 use headwater_node_stream::is_renewed_by_reads;
-use headwater_policy::{Action, Decision, Memory, Operation, Ownership, RouteOutcome, native_route};
 
 /// A routing decision and its origin.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,7 +89,7 @@ pub fn needs_owner(operation: Operation, stream: &Stream) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_metadata::{Epoch, Session, Transfer};
+    use headwater_node_metadata::{Epoch, Session, Transfer};
 
     const HERE: NodeId = NodeId(1);
     const OTHER: NodeId = NodeId(2);

@@ -3,8 +3,8 @@
 use crate::route::{CLIENT, owner_of, passed_on, requested_host};
 use crate::shared::Shared;
 use bytes::Bytes;
-use headwater_metadata::version::V20;
-use headwater_metadata::{Expiry, NodeId};
+use headwater_node_metadata::version::V20;
+use headwater_node_metadata::{Expiry, NodeId};
 use headwater_node_protocol::appends::ENTRY_HEADERS;
 use headwater_node_protocol::headers::names;
 use headwater_node_transport::full;

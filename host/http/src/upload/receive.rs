@@ -9,7 +9,7 @@ use crate::capacity::{Reservation, Use, Watch};
 use crate::shared::Shared;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
-use headwater_env::{boxed, count};
+use headwater_node_env::{boxed, count};
 use headwater_node_protocol::limits::PACE;
 use http_body::{Body as _, Frame};
 use http_body_util::BodyExt;

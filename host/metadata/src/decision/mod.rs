@@ -3,6 +3,7 @@
 mod context;
 mod evaluate;
 mod groups;
+mod harm;
 mod history;
 mod preview;
 mod settings;
@@ -12,6 +13,7 @@ pub use context::{
 };
 pub use groups::MAX_SEARCHED;
 pub(crate) use groups::{Groups, Member};
+pub use harm::Harm;
 pub(crate) use history::History;
 pub use history::{Event, MAX_EVENTS, MAX_HISTORIES};
 pub(crate) use settings::Deployment;

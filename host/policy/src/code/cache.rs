@@ -3,8 +3,8 @@
 
 use super::Code;
 use aws_lc_rs::hmac::{self, HMAC_SHA256};
-use headwater_env::{Disk, Env};
-use headwater_metadata::Digest;
+use headwater_node_env::{Disk, Env};
+use headwater_node_metadata::Digest;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -98,7 +98,7 @@ fn header(engine: Digest, component: Digest) -> [u8; HEADER_BYTES] {
 mod tests {
     use super::super::compile_in_process;
     use super::*;
-    use headwater_env::sim::World;
+    use headwater_node_env::sim::World;
 
     #[test]
     fn rejects_corrupt_and_foreign_entries() {

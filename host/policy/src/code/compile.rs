@@ -8,7 +8,7 @@ use super::Code;
 #[cfg(any(debug_assertions, feature = "faults"))]
 use super::shared::get_or_compile;
 use crate::engine::{self, Limits};
-use headwater_metadata::Digest;
+use headwater_node_metadata::Digest;
 use parking_lot::Mutex;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, nice, setrlimit};
 use std::collections::VecDeque;

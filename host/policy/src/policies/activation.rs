@@ -5,8 +5,8 @@ use crate::engine::Limits;
 use crate::routing::{ClassFilter, ClassReport, Pool, RecentFaults, RouteReplay, ShadowVerdict};
 use crate::rules::{RouteScope, route_scopes};
 use crate::shadow::Shadow;
-use headwater_metadata::decision::{Config, Settings};
-use headwater_metadata::{Digest, NodeId, State};
+use headwater_node_metadata::decision::{Config, Settings};
+use headwater_node_metadata::{Digest, NodeId, State};
 use std::sync::Arc;
 
 /// The policy that routes. Its instances are freed with it.

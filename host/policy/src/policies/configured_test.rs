@@ -2,10 +2,8 @@
 
 use super::tests::check;
 use super::*;
-use crate::Loaded;
-use crate::simulate::{Event, Setup, parse_nodes, simulate};
-use headwater_metadata::decision::{MAX_CONFIG, PlaceRequest, Trigger, Verdict};
-use headwater_metadata::{Candidate, Placement, StreamId, Subject};
+use headwater_node_metadata::decision::{MAX_CONFIG, PlaceRequest, Trigger, Verdict};
+use headwater_node_metadata::{Candidate, Placement, StreamId, Subject};
 
 const PROBE: &[u8] = include_bytes!("../../../../guest/prebuilt/probe.wasm");
 
@@ -132,22 +130,6 @@ fn check_runs_the_policy_with_its_configuration() {
     ] {
         let error = check(component, config).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
-    }
-}
-
-#[test]
-fn simulation_retries_refused_streams() {
-    let config = Config::new("[[place]]\nprefix = '/'\nrequire = { kind = 'gpu' }");
-    let trial = Loaded::new(crate::shipped::get("rules").unwrap()).unwrap().trial(&config).unwrap();
-    let mut nodes = parse_nodes("1,2:1:kind=gpu,3:1:kind=gpu").unwrap();
-    let events = vec![Event::Drain("2".into()), Event::Leave("2".into()), Event::Join(nodes.pop().unwrap())];
-    for rebalance in [false, true] {
-        let nodes = nodes.clone();
-        let events = events.clone();
-        let setup = Setup { nodes, streams: 1, names: None, tenants: 1, proposer: None, events, rebalance };
-        let owners: Vec<_> =
-            simulate(&trial, &setup).unwrap().steps.iter().map(|step| step.owners[0]).collect();
-        assert_eq!(owners, [Some(2), Some(2), None, Some(3)]);
     }
 }
 

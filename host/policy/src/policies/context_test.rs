@@ -3,10 +3,10 @@
 use super::tests::check;
 use super::*;
 use crate::Loaded;
-use headwater_metadata::decision::{
+use headwater_node_metadata::decision::{
     self, Context, Group, GroupRequest, Inputs, NodeContext, Rates, Traffic, Trigger, Verdict,
 };
-use headwater_metadata::{Candidate, Placement, StreamId, Subject};
+use headwater_node_metadata::{Candidate, Placement, StreamId, Subject};
 
 const PROBE: &[u8] = include_bytes!("../../../../guest/prebuilt/probe.wasm");
 

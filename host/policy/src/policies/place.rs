@@ -13,9 +13,9 @@ use crate::program::Program;
 use crate::time_budget::Timing;
 use crate::{context, placement, scenario};
 use bytes::Bytes;
-use headwater_env::{Backoff, count};
-use headwater_metadata::decision::{self, Config, GroupRequest, Inputs, PlaceRequest, Trigger, Verdict};
-use headwater_metadata::{
+use headwater_node_env::{Backoff, count};
+use headwater_node_metadata::decision::{self, Config, GroupRequest, Inputs, PlaceRequest, Trigger, Verdict};
+use headwater_node_metadata::{
     Candidate, Chosen, Digest, NodeId, Placement, PlacementObserver, State, Stream, StreamId, Subject,
 };
 use std::sync::Arc;

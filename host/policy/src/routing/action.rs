@@ -2,7 +2,7 @@
 
 use super::Decision;
 use crate::counters::Cause;
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use std::fmt;
 use std::sync::Arc;
 

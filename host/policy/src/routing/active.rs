@@ -10,9 +10,9 @@ use crate::counters::Cause;
 use crate::fault::Fault;
 use crate::policies::{Activation, Policies, should_log};
 use crate::scenario;
-use headwater_env::count;
-use headwater_metadata::decision::OnFailure;
-use headwater_metadata::{Digest, NodeId, State};
+use headwater_node_env::count;
+use headwater_node_metadata::decision::OnFailure;
+use headwater_node_metadata::{Digest, NodeId, State};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// An action and its origin.

@@ -102,7 +102,7 @@ impl Cache {
 mod tests {
     use super::*;
     use crate::routing::{Decision, Memory, Operation, RequestData};
-    use headwater_metadata::NodeId;
+    use headwater_node_metadata::NodeId;
     use std::collections::BTreeSet;
 
     const INPUT: RouteRequest<'static> = RouteRequest {

@@ -5,7 +5,7 @@ use super::{Action, Decision, Operation, Ownership, RequestData, RequestSource, 
 use crate::bindings::v3::routing as wit;
 use crate::engine::Guest;
 use crate::program::{Instance, Program};
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use std::net::IpAddr;
 use std::sync::Arc;
 use wasmtime::Store;

@@ -4,7 +4,7 @@ use super::request::Masked;
 use super::{Action, Operation, RouteRequest};
 use crate::policies::Policies;
 use crate::rules::depends_on_address;
-use headwater_metadata::decision::OnFailure;
+use headwater_node_metadata::decision::OnFailure;
 
 impl Policies {
     /// Whether the active policy would reject this request from an unknown address. Nobody has sent that request, so a

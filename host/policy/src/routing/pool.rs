@@ -13,7 +13,7 @@ use crate::fault::{Fault, check_return};
 use crate::program::{Instance, Program};
 use crate::time_budget::{TimeBudget, Timing};
 use crossbeam_queue::ArrayQueue;
-use headwater_env::{Clock, count};
+use headwater_node_env::{Clock, count};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;

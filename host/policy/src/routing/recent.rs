@@ -8,7 +8,7 @@ use super::{Operation, Ownership, RequestData, RouteRequest};
 use crate::counters::Cause;
 use crate::fault::Fault;
 use crate::program::Program;
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use parking_lot::RwLock;
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -6,7 +6,7 @@ use super::{Action, Memory, Pool, RouteRequest, SampledRequest, validate_action}
 use crate::counters::Counters;
 use crate::engine::Limits;
 use crate::program::Program;
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use std::collections::BTreeSet;
 
 /// A configured policy that routes [`SampledRequest`]s.

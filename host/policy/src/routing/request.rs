@@ -3,7 +3,7 @@
 use super::{Memory, Operation, Ownership};
 use crate::config::RequestFields;
 use crate::program::Program;
-use headwater_metadata::{NodeId, canonical_name};
+use headwater_node_metadata::{NodeId, canonical_name};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 
 use super::request::header_bytes;
 use super::{Operation, Ownership, RequestData, RequestSource};
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::sync::Arc;

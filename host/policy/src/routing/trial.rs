@@ -3,7 +3,7 @@
 use super::{Action, Operation, Ownership, RequestData, RouteRequest, native_route, validate_action};
 use crate::fault::Fault;
 use crate::trial::Trial;
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 
 impl Trial {
     /// Returns the policy's action, or the native one and the fault that caused the fallback.

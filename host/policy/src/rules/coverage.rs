@@ -5,7 +5,7 @@ use crate::check::CheckError;
 use crate::routing::{ClassKey, SampledRequest};
 use crate::scenario::Suite;
 use crate::trial::Trial;
-use headwater_metadata::decision::Config;
+use headwater_node_metadata::decision::Config;
 use serde::Serialize;
 use std::collections::BTreeSet;
 

@@ -6,7 +6,7 @@
 use super::{RouteProbe, Rule, Rules};
 use crate::routing::RequestData;
 use crate::trial::Trial;
-use headwater_metadata::decision::Config;
+use headwater_node_metadata::decision::Config;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;

@@ -5,8 +5,8 @@
 use super::{RouteProbe, Rule, Rules, hidden};
 use crate::routing::{Operation, RequestData};
 use crate::trial::Trial;
-use headwater_metadata::canonical_prefix;
-use headwater_metadata::decision::Config;
+use headwater_node_metadata::canonical_prefix;
+use headwater_node_metadata::decision::Config;
 
 /// Characters without width, which come along with copied text.
 const INVISIBLE: [char; 3] = ['\u{200b}', '\u{2060}', '\u{feff}'];

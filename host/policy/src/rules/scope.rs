@@ -4,8 +4,8 @@ use super::hidden::{Network, parse_network, successor};
 use super::{Rule, Rules};
 use crate::routing::{ClassKey, Operation, SampledRequest};
 use crate::trial::Trial;
-use headwater_metadata::canonical_prefix;
-use headwater_metadata::decision::Config;
+use headwater_node_metadata::canonical_prefix;
+use headwater_node_metadata::decision::Config;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 

@@ -3,8 +3,8 @@
 use super::file::TRIGGERS;
 use crate::routing::{Operation, Ownership, RequestData};
 use crate::trial::NodeLoad;
-use headwater_metadata::NodeId;
-use headwater_metadata::decision::{Context, PlaceRequest, PlacementCause, Rates, Traffic, Verdict};
+use headwater_node_metadata::NodeId;
+use headwater_node_metadata::decision::{Context, PlaceRequest, PlacementCause, Rates, Traffic, Verdict};
 use std::collections::BTreeMap;
 
 const FAILED: &str = "A call that failed on a cluster.";

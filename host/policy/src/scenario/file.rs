@@ -4,7 +4,7 @@ use super::inputs::{CauseSpec, GroupSpec, NodeKey, RatesByNode};
 use super::{Expected, OperationSpec, OwnershipSpec, ScenarioError, syntax};
 use crate::routing::RequestData;
 use crate::trial::Node;
-use headwater_metadata::decision::{Config, Trigger};
+use headwater_node_metadata::decision::{Config, Trigger};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,8 @@
 //! The traffic, groups and cause that a placement case states.
 
 use super::file::PlaceCase;
-use headwater_metadata::NodeId;
-use headwater_metadata::decision::{Context, Inputs, PlacementCause, Rates, Traffic};
+use headwater_node_metadata::NodeId;
+use headwater_node_metadata::decision::{Context, Inputs, PlacementCause, Rates, Traffic};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 

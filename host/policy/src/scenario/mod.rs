@@ -39,7 +39,7 @@ pub use file::Suite;
 pub use run::Outcome;
 
 use crate::routing::{Operation, Ownership};
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use serde::Deserialize;
 
 /// An operation in a scenario file.

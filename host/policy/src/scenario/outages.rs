@@ -5,7 +5,7 @@ use super::file::{PlaceCase, Suite};
 use super::run::{Outcome, PlacedStream, describe_case, place_streams};
 use crate::counters::Cause;
 use crate::trial::{Decided, Node, ResourceError, Trial};
-use headwater_metadata::decision::Trigger;
+use headwater_node_metadata::decision::Trigger;
 use std::collections::BTreeMap;
 
 impl Suite {

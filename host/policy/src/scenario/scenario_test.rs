@@ -1,10 +1,10 @@
 use super::*;
 use crate::routing::RequestData;
 use crate::trial::{Loaded, Node, NodeLoad, Trial};
-use headwater_metadata::decision::{
+use headwater_node_metadata::decision::{
     self, Config, Context, Group, Inputs, NodeContext, PlaceRequest, Rates, Traffic, Trigger,
 };
-use headwater_metadata::{Candidate, StreamId, Subject};
+use headwater_node_metadata::{Candidate, StreamId, Subject};
 use std::collections::BTreeMap;
 
 fn builtin() -> Trial {

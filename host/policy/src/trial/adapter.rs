@@ -3,8 +3,8 @@
 use super::Trial;
 use crate::engine::Limits;
 use crate::placement;
-use headwater_metadata::decision::{Config, GroupRequest, Inputs, PlaceRequest, Trigger, Verdict};
-use headwater_metadata::{Digest, Placement, PlacementObserver};
+use headwater_node_metadata::decision::{Config, GroupRequest, Inputs, PlaceRequest, Trigger, Verdict};
+use headwater_node_metadata::{Digest, Placement, PlacementObserver};
 use std::sync::Arc;
 
 /// Runs a trial's policy and configuration, whichever the request names.

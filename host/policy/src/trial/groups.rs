@@ -3,15 +3,17 @@
 use super::{Decided, Node, ResourceError, Trial};
 use crate::context;
 use crate::engine::Limits;
-use headwater_metadata::decision::{Context, Group, NodeContext, PlacementCause, Rates, Traffic, Trigger};
-use headwater_metadata::{NodeId, Subject};
+use headwater_node_metadata::decision::{
+    Context, Group, NodeContext, PlacementCause, Rates, Traffic, Trigger,
+};
+use headwater_node_metadata::{NodeId, Subject};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Where the streams of each group are.
 #[derive(Clone, Default)]
-pub(crate) struct Groups {
+pub struct Groups {
     /// The number of streams by group and node.
     streams: BTreeMap<Arc<str>, BTreeMap<u64, u64>>,
     /// The number of groups by node.
@@ -20,7 +22,7 @@ pub(crate) struct Groups {
 
 impl Groups {
     /// Adds streams of a group to a node, or removes them if `streams` is negative.
-    pub(crate) fn give(&mut self, prefix: &Arc<str>, node: u64, streams: i64) {
+    pub fn give(&mut self, prefix: &Arc<str>, node: u64, streams: i64) {
         let nodes = self.streams.entry(prefix.clone()).or_default();
         let before = nodes.remove(&node).unwrap_or(0);
         let after = before.saturating_add_signed(streams);
@@ -47,18 +49,23 @@ impl Groups {
 }
 
 /// A placement among described nodes.
-pub(crate) struct Situation<'a> {
+pub struct Situation<'a> {
+    /// The stream.
     pub subject: &'a Subject,
+    /// All nodes, with their streams.
     pub nodes: &'a [Node],
+    /// Where the groups have their streams.
     pub groups: &'a Groups,
+    /// The stream's last owner.
     pub previous: Option<NodeId>,
+    /// Why it is placed.
     pub trigger: Trigger,
 }
 
 impl Trial {
     /// Decides with the context that `situation` implies, after `adjust` has changed it. Also returns the stream's
     /// group.
-    pub(crate) fn decide_in(
+    pub fn decide_in(
         &self,
         situation: &Situation<'_>,
         adjust: impl FnOnce(&mut Context),

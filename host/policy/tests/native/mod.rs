@@ -1,10 +1,12 @@
 //! Compares the decisions of a component with those of its native build, on random inputs.
 
 use bytes::Bytes;
-use headwater_metadata::decision::{Config, Context, Settings, Trigger, Verdict};
-use headwater_metadata::testing::first_use;
-use headwater_metadata::{Candidate, Load, NodeId, Reported, StreamId, Subject};
-use headwater_policy::{Decision, Operation, Options, Ownership, Policies, RouteRequest, Trial, digest_of};
+use headwater_node_metadata::decision::{Config, Context, Settings, Trigger, Verdict};
+use headwater_node_metadata::testing::first_use;
+use headwater_node_metadata::{Candidate, Load, NodeId, Reported, StreamId, Subject};
+use headwater_node_policy::{
+    Decision, Operation, Options, Ownership, Policies, RouteRequest, Trial, digest_of,
+};
 use headwater_policy_sdk as sdk;
 use headwater_policy_sdk::{Policy, v3};
 use highest_id::HighestId;

@@ -2,7 +2,7 @@
 
 use super::{ArchiveSource, CommittedEntries, defer, raise, record_restorable};
 use crate::metadata::Metadata;
-use headwater_metadata::Session;
+use headwater_node_metadata::Session;
 use std::sync::atomic::Ordering;
 
 /// While this exists, [`Metadata::make_restorable`] asks its holder before it asks the archiver.

@@ -9,8 +9,8 @@ use crate::core::Core;
 use crate::liveness::heartbeat_interval;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use headwater_env::count;
-use headwater_metadata::Digest;
+use headwater_node_env::count;
+use headwater_node_metadata::Digest;
 use std::sync::Arc;
 use std::time::Duration;
 

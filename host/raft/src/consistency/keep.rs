@@ -6,7 +6,7 @@ use super::rpc::{DigestRequest, DigestResponse};
 use super::watch::{Comparison, compare, stop_diverged};
 use crate::core::Core;
 use crate::wire;
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use headwater_node_transport::Lane;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -5,7 +5,7 @@
 
 use super::rpc::DigestResponse;
 use crate::membership::Members;
-use headwater_metadata::{Digest, Digests};
+use headwater_node_metadata::{Digest, Digests};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What is known of one member's digest.

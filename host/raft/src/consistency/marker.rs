@@ -4,7 +4,7 @@
 use crate::dir::Paths;
 use crate::error::{DecodeError, DirError};
 use crate::wire;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::io;

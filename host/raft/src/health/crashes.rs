@@ -1,8 +1,8 @@
 //! Counts the crashes of each node. Every member does so, because a crashing node may be the leader. Pure.
 
 use super::limits::{CRASHES_IN_A_ROW, NEW_PROCESS, STABLE_UPTIME};
-use headwater_metadata::health::Evidence;
-use headwater_metadata::{NodeId, RetiredBy, Session, View};
+use headwater_node_metadata::health::Evidence;
+use headwater_node_metadata::{NodeId, RetiredBy, Session, View};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ use super::limits::DISK_STALL;
 use crate::Metadata;
 use crate::core::Core;
 use crate::log_store::Activity;
-use headwater_metadata::version::V18;
+use headwater_node_metadata::version::V18;
 use std::time::Duration;
 
 /// An idle log is flushed this often, so that a stall is known before the next stream is placed.

@@ -3,8 +3,8 @@
 use super::Report;
 use super::limits::{SILENCE, STORE_STALL};
 use super::link::median;
-use headwater_metadata::Session;
-use headwater_metadata::health::{Evidence, Health};
+use headwater_node_metadata::Session;
+use headwater_node_metadata::health::{Evidence, Health};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

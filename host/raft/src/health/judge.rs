@@ -7,8 +7,8 @@ use super::limits::{
 };
 use super::link::median;
 use crate::liveness::STORE_FAILS;
-use headwater_metadata::health::{Evidence, Grade};
-use headwater_metadata::{NodeId, Session};
+use headwater_node_metadata::health::{Evidence, Grade};
+use headwater_node_metadata::{NodeId, Session};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::health::{Outage, Report, StoreSample, TICK};
-use headwater_metadata::Epoch;
+use headwater_node_metadata::Epoch;
 
 fn session(node: u64) -> Session {
     Session { node: NodeId(node), epoch: Epoch(1) }

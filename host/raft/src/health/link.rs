@@ -4,7 +4,7 @@
 
 use super::limits::{OUTAGE, REPORT_LIFETIME, SILENCE};
 use super::{Outage, Report};
-use headwater_metadata::Session;
+use headwater_node_metadata::Session;
 use headwater_node_transport::Peer;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -178,7 +178,7 @@ pub(super) fn median<'a, T: Copy + Ord + 'a>(values: impl IntoIterator<Item = &'
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_metadata::NodeId;
+    use headwater_node_metadata::NodeId;
 
     const fn ms(millis: u64) -> Duration {
         Duration::from_millis(millis)

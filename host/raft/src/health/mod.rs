@@ -27,9 +27,9 @@ pub(crate) use monitor::run;
 
 use crate::core::Core;
 use crate::{Metadata, StoreHealth};
-use headwater_metadata::health::Grade;
-use headwater_metadata::version::V17;
-use headwater_metadata::{NodeId, Session, View};
+use headwater_node_metadata::health::Grade;
+use headwater_node_metadata::version::V17;
+use headwater_node_metadata::{NodeId, Session, View};
 use limits::{SILENCE, SLOW_STORE};
 use link::Link;
 use parking_lot::Mutex;

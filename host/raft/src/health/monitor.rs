@@ -10,7 +10,7 @@ use crate::core::Core;
 use crate::propose::Proposer;
 use crate::wire;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use headwater_metadata::{Session, View};
+use headwater_node_metadata::{Session, View};
 use headwater_node_transport::Lane;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

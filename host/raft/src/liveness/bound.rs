@@ -6,7 +6,7 @@
 use super::Lease;
 use crate::health;
 use crate::propose::Proposer;
-use headwater_metadata::{Command, Outcome};
+use headwater_node_metadata::{Command, Outcome};
 use std::collections::VecDeque;
 use std::time::Duration;
 

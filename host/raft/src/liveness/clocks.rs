@@ -3,7 +3,7 @@
 //! The true time is bounded by two of the nodes' wall clocks. The bounds coincide when every node has
 //! reported.
 
-use headwater_metadata::Session;
+use headwater_node_metadata::Session;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,7 +62,7 @@ impl Clocks {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_metadata::{Epoch, NodeId};
+    use headwater_node_metadata::{Epoch, NodeId};
 
     const HOUR: i64 = 3_600_000;
 

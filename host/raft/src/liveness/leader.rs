@@ -11,9 +11,9 @@ use crate::consistency::ConsistencyStatus;
 use crate::core::{Core, LeaderState};
 use crate::types::{LeaderId, Proposal};
 use crate::{health, membership};
-use headwater_env::count;
-use headwater_env::task::spawn_critical;
-use headwater_metadata::{Entry, RetiredBy, Session, SessionState, View};
+use headwater_node_env::count;
+use headwater_node_env::task::spawn_critical;
+use headwater_node_metadata::{Entry, RetiredBy, Session, SessionState, View};
 use openraft::impls::ProgressResponder;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -332,7 +332,7 @@ pub(crate) async fn watch(core: Arc<Core>) {
             // The first tick of a term counts no time.
             () = core.leader_changes(leader), if leader != Some(core.me.member) => {}
         }
-        headwater_env::fail_point!(&format!("raft.tick.{}", core.me.node));
+        headwater_node_env::fail_point!(&format!("raft.tick.{}", core.me.node));
         // Session state cannot be trusted during a divergence.
         let evicts = core.settings.evict && core.consistency.status() == ConsistencyStatus::Sound;
         let Some(due) = core.liveness.tick(&core, interval, evicts).filter(|_| evicts) else { continue };
@@ -351,7 +351,7 @@ pub(crate) async fn watch(core: Arc<Core>) {
 /// Proposes an eviction, but only in the term that decided it. A later leader may have renewed the lease, so
 /// the entry is never retried or forwarded.
 async fn evict(core: Arc<Core>, term: u64, session: Session) {
-    headwater_env::fail_point!(&format!("raft.evict.{}", session.node));
+    headwater_node_env::fail_point!(&format!("raft.evict.{}", session.node));
     let leader = LeaderId { term, node_id: core.me.member };
     let (responder, written) = ProgressResponder::complete_only();
     let entry = Proposal(Arc::new(Entry::Silent(session)));

@@ -7,8 +7,8 @@ use super::{HeartbeatRequest, HeartbeatResponse, RENEW_PATH, Renewal, StoreHealt
 use crate::core::Core;
 use crate::propose::Proposer;
 use crate::{health, wire};
-use headwater_env::count;
-use headwater_metadata::{RetiredBy, Session};
+use headwater_node_env::count;
+use headwater_node_metadata::{RetiredBy, Session};
 use headwater_node_transport::Lane;
 use parking_lot::Mutex;
 use std::sync::Arc;

@@ -9,7 +9,7 @@
 //! session is evicted once its on-time ticks add up to twice its timeout.
 
 use super::{heartbeat_interval, lease_length};
-use headwater_metadata::Session;
+use headwater_node_metadata::Session;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -101,7 +101,7 @@ impl Ledger {
 mod tests {
     use super::super::{HEARTBEATS_PER_LEASE, LEASES_PER_TIMEOUT};
     use super::*;
-    use headwater_metadata::{Epoch, NodeId};
+    use headwater_node_metadata::{Epoch, NodeId};
 
     fn session(node: u64) -> Session {
         Session { node: NodeId(node), epoch: Epoch(1) }

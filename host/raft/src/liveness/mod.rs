@@ -30,7 +30,7 @@ pub use lease::Lease;
 
 use crate::health::Report;
 use clocks::ClockSkew;
-use headwater_metadata::{RetiredBy, Session};
+use headwater_node_metadata::{RetiredBy, Session};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

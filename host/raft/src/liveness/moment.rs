@@ -1,7 +1,7 @@
 //! Timestamps that account for suspend. Elapsed time is the larger of the boot clock's and the wall clock's,
 //! because only the wall clock shows a paused virtual machine.
 
-use headwater_env::Env;
+use headwater_node_env::Env;
 use std::time::Duration;
 
 /// A reading of all three clocks.

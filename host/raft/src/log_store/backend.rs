@@ -3,7 +3,7 @@
 
 use crate::counters::Counters;
 use crate::dir::check_disk_full;
-use headwater_env::{DiskFile, count};
+use headwater_node_env::{DiskFile, count};
 use redb::BackendError;
 use std::fmt;
 use std::io;
@@ -50,7 +50,7 @@ impl redb::StorageBackend for Backend {
 
     fn sync_data(&self) -> Result<(), BackendError> {
         self.guard(|| {
-            headwater_env::fail_point_blocking!("raft.log.sync", {
+            headwater_node_env::fail_point_blocking!("raft.log.sync", {
                 return Err(io::Error::other("fail point raft.log.sync"));
             });
             count(&self.counters.log_flushes);

@@ -4,8 +4,8 @@
 use crate::error::DecodeError;
 use crate::types::Entry;
 use crate::{stored, wire};
-use headwater_metadata::codec::Encoding;
-use headwater_metadata::version::{LATEST, V14, is_supported};
+use headwater_node_metadata::codec::Encoding;
+use headwater_node_metadata::version::{LATEST, V14, is_supported};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -16,8 +16,8 @@ use crate::error::DirError;
 use crate::fatal::FatalCell;
 use crate::types::{Config, Entry, LogId, Vote};
 use futures_util::{Stream, TryStreamExt, stream};
-use headwater_env::task::spawn_critical;
-use headwater_env::{Env, count};
+use headwater_node_env::task::spawn_critical;
+use headwater_node_env::{Env, count};
 use headwater_node_transport::FormatVersion;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
@@ -179,7 +179,7 @@ impl LogStore {
     }
 
     async fn read(&self, range: Range<u64>, limit: usize) -> io::Result<Vec<SizedEntry>> {
-        headwater_env::fail_point!("raft.log.read", {
+        headwater_node_env::fail_point!("raft.log.read", {
             return Err(io::Error::other("fail point raft.log.read"));
         });
         let (found, missing) = {
@@ -410,8 +410,8 @@ fn writer_stopped() -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_env::sim::World;
-    use headwater_metadata::NodeId;
+    use headwater_node_env::sim::World;
+    use headwater_node_metadata::NodeId;
     use openraft::testing::log_id;
     use std::path::Path;
 

@@ -9,7 +9,7 @@ use crate::dir::DataDir;
 use crate::error::{DecodeError, DirError};
 use crate::stored::{LogId, Vote};
 use crate::types::Entry;
-use headwater_metadata::version::V14;
+use headwater_node_metadata::version::V14;
 use headwater_node_transport::FormatVersion;
 use openraft::entry::RaftEntry;
 use redb::{Database, ReadableDatabase, ReadableTable};
@@ -163,9 +163,9 @@ pub(super) fn decode(index: u64, bytes: &[u8]) -> Result<Entry, DecodeError> {
 mod tests {
     use super::*;
     use crate::types::Config;
-    use headwater_env::sim::World;
-    use headwater_metadata::NodeId;
-    use headwater_metadata::version::LATEST;
+    use headwater_node_env::sim::World;
+    use headwater_node_metadata::NodeId;
+    use headwater_node_metadata::version::LATEST;
     use openraft::testing::log_id;
 
     #[tokio::test]

@@ -6,7 +6,7 @@ use super::{Activity, Shared};
 use crate::error::Fatal;
 use crate::stored;
 use crate::types::{Config, LogId, Vote};
-use headwater_env::{LogBudget, LogLimit, add, count};
+use headwater_node_env::{LogBudget, LogLimit, add, count};
 use openraft::storage::IOFlushed;
 use redb::{Database, ReadableTable};
 use std::io;
@@ -141,7 +141,7 @@ fn commit(db: &Database, batch: &[Write], committed: Option<LogId>, version: u32
                     log.retain_in(*from.., |_, _| false)?;
                 }
                 Write::Purge { upto } => {
-                    headwater_env::fail_point_blocking!("raft.log.purge");
+                    headwater_node_env::fail_point_blocking!("raft.log.purge");
                     log.retain_in(..=upto.index, |_, _| false)?;
                     let upto = stored::LogId::from(*upto);
                     meta.insert(PURGED, format::encode(PURGED.as_bytes(), &upto).as_slice())?;

@@ -1,6 +1,6 @@
 //! Chooses the next change of the membership. Pure.
 
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use super::{has_left, is_joint, is_replaced, member_states};
 use crate::barrier::{ReadIndexResponse, read_index};
 use crate::core::Core;
 use futures_util::future::join_all;
-use headwater_metadata::{RetiredBy, Session};
+use headwater_node_metadata::{RetiredBy, Session};
 use headwater_node_transport::{Lane, Peer, PeerError};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

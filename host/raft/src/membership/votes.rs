@@ -7,7 +7,7 @@ use crate::core::Core;
 use crate::dir::Member;
 use crate::quorum::if_unreachable;
 use futures_util::future::join_all;
-use headwater_metadata::{Node, NodeId};
+use headwater_node_metadata::{Node, NodeId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

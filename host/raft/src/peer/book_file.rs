@@ -3,7 +3,7 @@
 use crate::dir::{Paths, check_disk_full};
 use crate::error::{DecodeError, DirError};
 use crate::wire;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use headwater_node_transport::{Peer, Transport};
 use std::path::PathBuf;
 use tokio::sync::watch;

@@ -5,7 +5,7 @@ use crate::counters::Counters;
 use crate::error::Fatal;
 use crate::fatal::FatalCell;
 use bytes::Bytes;
-use headwater_env::{Env, count};
+use headwater_node_env::{Env, count};
 use headwater_node_transport::{Lane, PeerError, Transport};
 use http::StatusCode;
 use parking_lot::Mutex;

@@ -8,7 +8,7 @@ use crate::removal::{self, NODE_REMOVED};
 use crate::types::MemberInfo;
 use crate::wire;
 use futures_util::future::join_all;
-use headwater_env::Backoff;
+use headwater_node_env::Backoff;
 use headwater_node_transport::{AddressBook, Lane, Peer, PeerError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -69,7 +69,7 @@ pub(crate) async fn check_not_copy(client: &Client, book: &AddressBook, me: &Pee
 
 /// Any successful response tells the caller that this member is running.
 pub(crate) fn handle_duplicate_probe(core: &Core, copy: &Peer) -> Result<(), String> {
-    headwater_env::count(&core.counters.duplicates);
+    headwater_node_env::count(&core.counters.duplicates);
     tracing::warn!(address = copy.address, "a process was started with a copy of this data directory");
     Ok(())
 }
@@ -100,7 +100,7 @@ pub(crate) async fn handle_hello(core: &Arc<Core>, hello: HelloRequest) -> Resul
         let _shared = core.membership_lock.try_read().map_err(|_| "an upgrade is being finalized")?;
         tracing::info!(member, %node, "adding new member as a learner");
         match core.raft.add_learner(member, MemberInfo { node }, false).await {
-            Ok(_) => headwater_env::count(&core.counters.membership_changes),
+            Ok(_) => headwater_node_env::count(&core.counters.membership_changes),
             Err(error) => {
                 tracing::debug!(member, %error, "failed to add a learner");
                 let cause = match core.has_quorum() {

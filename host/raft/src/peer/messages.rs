@@ -71,7 +71,7 @@ mod tests {
     use super::*;
     use crate::types::Entry;
     use crate::wire::message;
-    use headwater_metadata::version::{V14, V18};
+    use headwater_node_metadata::version::{V14, V18};
     use openraft::entry::RaftEntry;
 
     fn id(index: u64) -> LogId {

@@ -8,7 +8,7 @@ use crate::state_machine::snapshot::Snapshot;
 use crate::types::{Config, MemberInfo, Vote};
 use crate::wire;
 use bytes::Bytes;
-use headwater_env::{Env, count};
+use headwater_node_env::{Env, count};
 use headwater_node_transport::{Lane, PeerError};
 use openraft::OptionalSend;
 use openraft::alias::SnapshotOf;
@@ -128,7 +128,7 @@ impl Link {
                 return Err(RPCError::Unreachable(Unreachable::from_string(why)));
             }
 
-            headwater_env::fail_point!("raft.snapshot.send");
+            headwater_node_env::fail_point!("raft.snapshot.send");
             let from = file.clone();
             let data = self.env.blocking(move || from.read(have, CHUNK_BYTES)).await;
             let data = data.map_err(|e| RPCError::Unreachable(Unreachable::from_string(e)))?;

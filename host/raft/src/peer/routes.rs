@@ -10,8 +10,8 @@ use crate::error::Fatal;
 use crate::liveness::{RENEW_PATH, Renewal};
 use crate::upgrade::{finalize, status};
 use crate::{barrier, health, membership, propose, wire};
-use headwater_env::count;
-use headwater_metadata::version::V14;
+use headwater_node_env::count;
+use headwater_node_metadata::version::V14;
 use headwater_node_transport::{Body, MAX_MESSAGE_BYTES, Sender, Service, full, reject};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
@@ -194,7 +194,7 @@ where
 }
 
 async fn read<Q: DeserializeOwned>(body: &[u8]) -> Result<Q, String> {
-    headwater_env::fail_point!("raft.peer.read", {
+    headwater_node_env::fail_point!("raft.peer.read", {
         return Err("fail point raft.peer.read".to_owned());
     });
     Ok(wire::read_message(body)?)

@@ -7,8 +7,8 @@
 use super::send::{Attempt, write_once};
 use crate::core::Core;
 use futures_util::future::join_all;
-use headwater_metadata::version::V19;
-use headwater_metadata::{Answer, Command, Effective, Entry, Outcome, StreamId};
+use headwater_node_metadata::version::V19;
+use headwater_node_metadata::{Answer, Command, Effective, Entry, Outcome, StreamId};
 use std::sync::Arc;
 
 /// The route of an entry that the leader may skip.

@@ -11,8 +11,8 @@ use crate::upgrade::finalize;
 use crate::wire;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
-use headwater_env::count;
-use headwater_metadata::{Digest, Entry, Outcome, Session};
+use headwater_node_env::count;
+use headwater_node_metadata::{Digest, Entry, Outcome, Session};
 use headwater_node_transport::Lane;
 use openraft::errors::{ClientWriteError, RaftError};
 use parking_lot::Mutex;
@@ -70,7 +70,7 @@ pub(super) async fn once(core: &Arc<Core>, entry: &Arc<Entry>, requests: &[Strin
 }
 
 async fn submit(core: &Arc<Core>, entry: &Arc<Entry>, requests: &[String], need: Need) -> Attempt {
-    headwater_env::fail_point!("raft.propose.send");
+    headwater_node_env::fail_point!("raft.propose.send");
     let Some(leader) = core.leader() else {
         core.env.timeout(LEADER_WAIT, core.leader_changes(None)).await;
         return Attempt::Retry("there is no leader".to_owned());
@@ -90,7 +90,7 @@ async fn submit(core: &Arc<Core>, entry: &Arc<Entry>, requests: &[String], need:
     let Some(response) = core.while_leading(leader, call).await else {
         return Attempt::Retry("the leader has changed".to_owned());
     };
-    headwater_env::fail_point!("raft.propose.answer", {
+    headwater_node_env::fail_point!("raft.propose.answer", {
         return Attempt::Retry("fail point raft.propose.answer".to_owned());
     });
 

@@ -3,8 +3,8 @@
 use super::send::{self, Attempt};
 use crate::core::Core;
 use crate::error::{ProposeError, RegisterError};
-use headwater_env::Backoff;
-use headwater_metadata::{Entry, Outcome, Register, Rejection, RetiredBy, Session, SessionState};
+use headwater_node_env::Backoff;
+use headwater_node_metadata::{Entry, Outcome, Register, Rejection, RetiredBy, Session, SessionState};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;

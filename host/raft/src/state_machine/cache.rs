@@ -2,7 +2,7 @@
 
 use super::{FlushSlot, StateMachine};
 use crate::core::Core;
-use headwater_metadata::version::V18;
+use headwater_node_metadata::version::V18;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,7 +50,7 @@ fn needs_flush(core: &Core) -> bool {
 }
 
 fn max_pending_rows() -> usize {
-    headwater_env::fail_point_blocking!("raft.engine.tiny", {
+    headwater_node_env::fail_point_blocking!("raft.engine.tiny", {
         return 20;
     });
     MAX_PENDING_ROWS

@@ -1,6 +1,6 @@
 //! The log indexes at which recent streams were created, so that a caller waits for no more than it needs.
 
-use headwater_metadata::{State, StreamId};
+use headwater_node_metadata::{State, StreamId};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 

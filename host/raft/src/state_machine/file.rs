@@ -6,7 +6,7 @@ use crate::error::DecodeError;
 use crate::types::SnapshotMeta;
 use crate::{stored, wire};
 use crc_fast::{CrcAlgorithm, Digest};
-use headwater_env::DiskFile;
+use headwater_node_env::DiskFile;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;

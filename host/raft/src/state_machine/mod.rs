@@ -1,6 +1,6 @@
 //! The Raft state machine: applies entries, publishes views, and builds and installs snapshots.
 //!
-//! Apply is pure (`headwater_metadata`); a restart opens the snapshot and replays the log. Entries that call a policy
+//! Apply is pure (`headwater_node_metadata`); a restart opens the snapshot and replays the log. Entries that call a policy
 //! mostly run off the async workers, and a read of the engine that has to wait hands its worker's other tasks on.
 
 pub(crate) mod cache;
@@ -24,10 +24,10 @@ use crate::log_store::LogStore;
 use crate::membership::Members;
 use crate::types::{Applied, Config, Entry, LogId, SnapshotMeta, StoredMembership};
 use futures_util::{Stream, StreamExt};
-use headwater_env::{Env, add, count};
-use headwater_metadata::snapshot::{DecodeError, LoadError};
-use headwater_metadata::storage::Flushed;
-use headwater_metadata::{self as metadata, Command, Outcome, Placement, State};
+use headwater_node_env::{Env, add, count};
+use headwater_node_metadata::snapshot::{DecodeError, LoadError};
+use headwater_node_metadata::storage::Flushed;
+use headwater_node_metadata::{self as metadata, Command, Outcome, Placement, State};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader, RaftSnapshotBuilder};
@@ -191,7 +191,7 @@ impl StateMachine {
     }
 
     async fn apply_entry(&mut self, index: u64, entry: Arc<metadata::Entry>) -> io::Result<Vec<Outcome>> {
-        headwater_env::fail_point!("raft.apply", {
+        headwater_node_env::fail_point!("raft.apply", {
             return Err(io::Error::other("fail point raft.apply"));
         });
         if let metadata::Entry::Upgrade(version) = *entry
@@ -248,9 +248,9 @@ impl StateMachine {
         };
 
         if state.version() > self.state.version() {
-            headwater_env::fail_point!("raft.upgrade.committed");
+            headwater_node_env::fail_point!("raft.upgrade.committed");
             self.log.stamp(state.version()).await?;
-            headwater_env::fail_point!("raft.upgrade.stamped");
+            headwater_node_env::fail_point!("raft.upgrade.stamped");
             tracing::info!(index, version = state.version(), "raised the cluster version");
         }
 
@@ -424,7 +424,7 @@ impl RaftStateMachine<Config> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, received: Snapshot) -> io::Result<()> {
-        headwater_env::fail_point!(&format!("raft.snapshot.install.{}", self.node));
+        headwater_node_env::fail_point!(&format!("raft.snapshot.install.{}", self.node));
         let (Source::File(file), true) = (received.source, received.meta == *meta) else {
             return Err(io::Error::other("snapshot does not match its announced metadata"));
         };

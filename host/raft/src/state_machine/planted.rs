@@ -3,8 +3,8 @@
 //! `raft.apply.fencing.N` makes node N skip stream creations. `raft.apply.placement.N` makes it choose a
 //! different candidate than the other nodes.
 
-use headwater_metadata::decision::{Config, GroupRequest, Inputs, PlaceRequest, Verdict};
-use headwater_metadata::{
+use headwater_node_metadata::decision::{Config, GroupRequest, Inputs, PlaceRequest, Verdict};
+use headwater_node_metadata::{
     Batch, Candidate, Command, Digest, Entry, NodeId, Placement, PlacementObserver, least_ratio,
 };
 use std::sync::Arc;
@@ -18,12 +18,12 @@ pub(super) async fn diverge(
     let Entry::Batch(batch) = &*entry else { return (entry, placement) };
     let has = |kind: fn(&Command) -> bool| batch.commands.iter().any(kind);
     if has(Command::calls_policy) {
-        headwater_env::fail_point!(&format!("raft.apply.placement.{node}"), {
+        headwater_node_env::fail_point!(&format!("raft.apply.placement.{node}"), {
             return (entry, Arc::new(Contrary(placement)));
         });
     }
     if has(|command| command.as_create().is_some()) {
-        headwater_env::fail_point!(&format!("raft.apply.fencing.{node}"), {
+        headwater_node_env::fail_point!(&format!("raft.apply.fencing.{node}"), {
             return (Arc::new(Entry::Batch(without_creates(batch))), placement);
         });
     }

@@ -1,8 +1,8 @@
 //! Publishes the latest view and applied index to readers.
 
 use arc_swap::ArcSwap;
-use headwater_env::{Env, invariant};
-use headwater_metadata::{Digest, LogPoint, Policy, State, View};
+use headwater_node_env::{Env, invariant};
+use headwater_node_metadata::{Digest, LogPoint, Policy, State, View};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Digests of recent log indexes, so that members with different applied indexes can compare at a common one.
 
-use headwater_metadata::{Digests, State};
+use headwater_node_metadata::{Digests, State};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 

@@ -2,8 +2,8 @@
 
 use super::file::SnapshotFile;
 use crate::types::SnapshotMeta;
-use headwater_env::Env;
-use headwater_metadata::snapshot::Stored;
+use headwater_node_env::Env;
+use headwater_node_metadata::snapshot::Stored;
 use parking_lot::Mutex;
 use std::io;
 use std::path::PathBuf;

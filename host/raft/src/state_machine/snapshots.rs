@@ -11,12 +11,12 @@ use crate::error::{DecodeError, DirError, Fatal};
 use crate::fatal::FatalCell;
 use crate::types::SnapshotMeta;
 use crate::{stored, wire};
-use headwater_env::{DiskFile, Env};
-use headwater_metadata::State;
-use headwater_metadata::snapshot::{self, LoadError, Loader, Stored};
-use headwater_metadata::storage::{Base, Flushed, Sink};
-use headwater_metadata::version::{self, V18};
-use headwater_node_engine::{Engine, Failure, Options};
+use headwater_node_env::{DiskFile, Env};
+use headwater_node_metadata::State;
+use headwater_node_metadata::snapshot::{self, LoadError, Loader, Stored};
+use headwater_node_metadata::storage::{Base, Flushed, Sink};
+use headwater_node_metadata::version::{self, V18};
+use headwater_node_metadata_disk::{Engine, Failure, Options};
 use parking_lot::Mutex;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -132,7 +132,7 @@ impl Snapshots {
             }
             let failure = Fatal::Disk(message);
             fatal.report(failure.clone());
-            headwater_env::task::exit_node(&failure.to_string());
+            headwater_node_env::task::exit_node(&failure.to_string());
         });
     }
 
@@ -287,7 +287,7 @@ impl Snapshots {
         self.env.disk.remove(&temporary)?;
         let file: Arc<dyn DiskFile> = self.env.disk.open(&temporary, true)?.into();
         let file = SnapshotFile::write(file, meta, body)?;
-        headwater_env::fail_point_blocking!("raft.snapshot.written", {
+        headwater_node_env::fail_point_blocking!("raft.snapshot.written", {
             return Err(io::Error::other("fail point raft.snapshot.written"));
         });
         let path = self.folder.join(file_name(&file.meta));
@@ -310,7 +310,7 @@ impl Snapshots {
             if let Some(flushed) = flushed {
                 loaded.state.rebase(flushed);
             }
-            headwater_env::fail_point_blocking!("raft.snapshot.installed");
+            headwater_node_env::fail_point_blocking!("raft.snapshot.installed");
             return Ok(loaded);
         }
         let _writing = self.writing.lock();
@@ -318,7 +318,7 @@ impl Snapshots {
         file.sync()?;
         let path = self.folder.join(file_name(&file.meta));
         self.env.disk.rename(&self.receiving_path(), &path)?;
-        headwater_env::fail_point_blocking!("raft.snapshot.installed");
+        headwater_node_env::fail_point_blocking!("raft.snapshot.installed");
         self.remove_replaced(&path, None)?;
         *self.current.lock() = Some(Snapshot::of_file(file, generation));
         Ok(loaded)

@@ -59,7 +59,7 @@ pub(crate) fn stop_if_full(fatal: &FatalCell, error: &impl Display, metadata_byt
     if is_full(error) {
         let failure = Fatal::Disk(explain(error, metadata_bytes));
         fatal.report(failure.clone());
-        headwater_env::task::exit_node(&failure.to_string());
+        headwater_node_env::task::exit_node(&failure.to_string());
     }
 }
 

@@ -6,7 +6,7 @@ use crate::barrier::{self, ReadIndexResponse};
 use crate::core::Core;
 use crate::types::{LeaderId, Proposal};
 use crate::wire;
-use headwater_metadata::{Entry, Outcome};
+use headwater_node_metadata::{Entry, Outcome};
 use headwater_node_transport::Lane;
 use openraft::impls::ProgressResponder;
 use serde::{Deserialize, Serialize};
@@ -101,7 +101,7 @@ async fn check_and_append(core: &Arc<Core>, version: u32) -> Result<u64, Finaliz
         return Ok(view.index());
     }
     check_nodes(core, version).await?;
-    headwater_env::fail_point!("raft.upgrade.checked");
+    headwater_node_env::fail_point!("raft.upgrade.checked");
     // Another leader may have admitted members, so the check is valid only in this term.
     let leader = LeaderId { term, node_id: core.me.member };
     let (responder, written) = ProgressResponder::complete_only();

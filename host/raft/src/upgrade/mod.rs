@@ -4,11 +4,11 @@
 pub(crate) mod finalize;
 pub(crate) mod status;
 
-use headwater_metadata::version;
+use headwater_node_metadata::version;
 
 /// The newest cluster version that a starting member supports.
 pub(crate) fn max_version() -> u32 {
-    headwater_env::fail_point_blocking!("raft.build.v14", {
+    headwater_node_env::fail_point_blocking!("raft.build.v14", {
         return version::V14;
     });
     version::LATEST
@@ -16,10 +16,10 @@ pub(crate) fn max_version() -> u32 {
 
 /// The version of a new cluster whose first member supports versions up to `max`.
 pub(crate) fn bootstrap_version(max: u32) -> u32 {
-    headwater_env::fail_point_blocking!("raft.bootstrap.v14", {
+    headwater_node_env::fail_point_blocking!("raft.bootstrap.v14", {
         return version::V14;
     });
-    headwater_env::fail_point_blocking!("raft.bootstrap.v15", {
+    headwater_node_env::fail_point_blocking!("raft.bootstrap.v15", {
         return version::V15;
     });
     max

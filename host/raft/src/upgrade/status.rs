@@ -4,8 +4,8 @@
 use crate::core::Core;
 use crate::{membership, wire};
 use futures_util::future::join_all;
-use headwater_metadata::NodeId;
-use headwater_metadata::version::V14;
+use headwater_node_metadata::NodeId;
+use headwater_node_metadata::version::V14;
 use headwater_node_transport::Lane;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};

@@ -13,11 +13,11 @@ pub enum WalForm {
     Objects,
 }
 
-impl From<WalForm> for headwater_metadata::WalFormat {
-    fn from(format: WalForm) -> headwater_metadata::WalFormat {
+impl From<WalForm> for headwater_node_metadata::WalFormat {
+    fn from(format: WalForm) -> headwater_node_metadata::WalFormat {
         match format {
-            WalForm::Files => headwater_metadata::WalFormat::Files,
-            WalForm::Objects => headwater_metadata::WalFormat::Objects,
+            WalForm::Files => headwater_node_metadata::WalFormat::Files,
+            WalForm::Objects => headwater_node_metadata::WalFormat::Objects,
         }
     }
 }

@@ -3,7 +3,7 @@
 mod formats;
 
 pub use formats::{LogFormat, WalForm};
-pub use headwater_node_api::values::*;
+pub use headwater_node_admin_api::values::*;
 pub use headwater_node_http::{Routing, parse_origin};
 
 /// An invalid configuration, with a message for the operator.

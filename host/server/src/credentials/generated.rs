@@ -2,8 +2,8 @@
 
 use super::{Credentials, MIN_LENGTH};
 use crate::secret::{self, admin_token_file};
-use headwater_env::Env;
-use headwater_raft::DirError;
+use headwater_node_env::Env;
+use headwater_node_raft::DirError;
 use std::path::Path;
 
 impl Credentials {
@@ -37,7 +37,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_token_survives_a_restart_unless_it_is_damaged() {
-        let env = headwater_env::sim::World::new(1).env("n");
+        let env = headwater_node_env::sim::World::new(1).env("n");
         let data = Path::new("/data");
         env.disk.create_dir_all(data).unwrap();
         let settings = Settings::in_memory(&["--auth=required"]).unwrap();

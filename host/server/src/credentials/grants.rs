@@ -3,9 +3,9 @@
 use super::Credentials;
 use crate::Settings;
 use crate::config::ConfigError;
-use headwater_env::Env;
 use headwater_node_auth::KeyFile;
-use headwater_node_recovery::starts::StartRecord;
+use headwater_node_env::Env;
+use headwater_node_restore::starts::StartRecord;
 
 // The kinds are stored, and appear in messages.
 const APP_TOKEN: &str = "app token";

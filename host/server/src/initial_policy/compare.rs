@@ -2,11 +2,11 @@
 
 use super::flags::{PolicyFiles, PolicyFlags};
 use crate::policy_source::Kind;
-use headwater_env::Env;
-use headwater_metadata::View;
-use headwater_metadata::decision::OnFailure;
-use headwater_node_api::values::shell_word;
-use headwater_policy::{CheckError, all_is_metered, digest_of};
+use headwater_node_admin_api::values::shell_word;
+use headwater_node_env::Env;
+use headwater_node_metadata::View;
+use headwater_node_metadata::decision::OnFailure;
+use headwater_node_policy::{CheckError, all_is_metered, digest_of};
 use std::path::Path;
 
 /// The warning, unless the cluster runs exactly what the flags say. Blocks, but compiles nothing.

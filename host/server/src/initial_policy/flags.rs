@@ -4,12 +4,12 @@ use crate::policy_source::{Kind, Source};
 use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
 use clap::Args;
-use headwater_env::Env;
-use headwater_metadata::decision::{Config, OnFailure, Settings};
-use headwater_metadata::{Command, Digest};
 use headwater_node_admin::check_policy_name;
-use headwater_node_api::policies::FailureMode;
-use headwater_policy::{Policies, Trial, rules};
+use headwater_node_admin_api::policies::FailureMode;
+use headwater_node_env::Env;
+use headwater_node_metadata::decision::{Config, OnFailure, Settings};
+use headwater_node_metadata::{Command, Digest};
+use headwater_node_policy::{Policies, Trial, rules};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 
@@ -104,7 +104,7 @@ impl PolicyFlags {
             None => file.display().to_string(),
         })?;
         let description = checked.description;
-        let digest = headwater_policy::digest_of(&component);
+        let digest = headwater_node_policy::digest_of(&component);
         let name = self.initial_policy_name.as_deref().unwrap_or(&description.name);
         check_policy_name(name).map_err(|error| anyhow!("{error}; set --initial-policy-name"))?;
         ensure!(

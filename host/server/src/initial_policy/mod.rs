@@ -8,11 +8,11 @@ pub use flags::PolicyFlags;
 use crate::Components;
 use crate::config::ConfigError;
 use flags::Validated;
-use headwater_env::Env;
-use headwater_metadata::version::V19;
-use headwater_metadata::{Outcome, Rejection, Session, StreamId, View};
+use headwater_node_env::Env;
+use headwater_node_metadata::version::V19;
+use headwater_node_metadata::{Outcome, Rejection, Session, StreamId, View};
+use headwater_node_policy::Policies;
 use headwater_node_stream::log::settle;
-use headwater_policy::Policies;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -115,7 +115,7 @@ async fn warn_if_ignored(parts: &Components) {
 }
 
 async fn activate(parts: &Components, session: Session, policy: Validated) -> Result<bool, ConfigError> {
-    headwater_env::fail_point!(&format!("policy.embed.{}", parts.node));
+    headwater_node_env::fail_point!(&format!("policy.embed.{}", parts.node));
     // It has no effect if another node or an operator was faster.
     let after = Some(0);
     let activate = parts.metadata.view().activate_command(policy.digest, policy.settings, after, None);
@@ -129,7 +129,7 @@ async fn activate(parts: &Components, session: Session, policy: Validated) -> Re
             }
             Ok(_) => {}
         }
-        headwater_env::fail_point!("policy.initial.step");
+        headwater_node_env::fail_point!("policy.initial.step");
     }
     Ok(true)
 }

@@ -1,7 +1,7 @@
 //! Finds the limit that `--memory-limit auto` stands for.
 
 use super::cgroup;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use std::path::Path;
 
 /// Returns the text of a file, if it can be read.
@@ -40,7 +40,7 @@ fn ram(read: Files) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_store::MemoryBudget;
+    use headwater_node_store::MemoryBudget;
 
     /// All sizes are in MiB.
     fn limit_of(cgroup: Option<u64>, ram: Option<u64>, nodes: u16) -> Option<u64> {

@@ -2,8 +2,8 @@
 
 use super::available;
 use crate::config::{ConfigError, size};
-use headwater_env::Env;
-use headwater_store::MemoryBudget;
+use headwater_node_env::Env;
+use headwater_node_store::MemoryBudget;
 use serde::Serialize;
 use serde_json::Value;
 use std::str::FromStr;
@@ -99,7 +99,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_auto_follows_the_ram() {
-        let env = headwater_env::sim::World::new(1).env("n1");
+        let env = headwater_node_env::sim::World::new(1).env("n1");
         env.disk.create_dir_all(Path::new("/proc")).unwrap();
         env.disk.write_atomic(Path::new("/proc/meminfo"), b"MemTotal:  524288 kB\n").unwrap();
         assert_eq!(MemoryLimit::Auto.resolve(&env), MemoryLimit::Bytes(512 << 20));
@@ -110,7 +110,7 @@ mod tests {
 
     #[tokio::test]
     async fn nodes_share_the_flag_or_else_the_cgroup_limit() {
-        let env = headwater_env::sim::World::new(1).env("n1");
+        let env = headwater_node_env::sim::World::new(1).env("n1");
         assert_eq!(MemoryLimit::Auto.per_node(&env, 3).unwrap(), "none");
         assert_eq!(
             [MemoryLimit::Auto, MemoryLimit::Unlimited].map(|it| it.dump(&env)),

@@ -7,10 +7,10 @@ mod limit;
 pub use limit::MemoryLimit;
 
 use crate::Components;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use headwater_node_http::{Frontend, MemoryOptions, Pressure};
+use headwater_node_store::MemoryBudget;
 use headwater_node_stream::Settings;
-use headwater_store::MemoryBudget;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;

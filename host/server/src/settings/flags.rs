@@ -5,7 +5,7 @@ use crate::config::{LogFormat, WalForm};
 use crate::memory::MemoryLimit;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
-use headwater_node_api::values::{
+use headwater_node_admin_api::values::{
     LabelList, advertised, duration, label_list, listen, peer, show_duration, size,
 };
 use headwater_node_http::Routing;

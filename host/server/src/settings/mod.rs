@@ -22,9 +22,11 @@ use flags::{
     AdminFlags, ClientFlags, ClusterFlags, Explicit, Failover, NodeFlags, ProcessFlags, StorageFlags,
     TelemetryFlags,
 };
-use headwater_env::Env;
-use headwater_metadata::{MAX_WAL_STORE_URL, NodeId};
-use headwater_node_api::values::{advertise_listener, advertised, is_wildcard, labels, peer, show_duration};
+use headwater_node_admin_api::values::{
+    advertise_listener, advertised, is_wildcard, labels, peer, show_duration,
+};
+use headwater_node_env::Env;
+use headwater_node_metadata::{MAX_WAL_STORE_URL, NodeId};
 use headwater_node_protocol::limits;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -106,7 +108,8 @@ impl Settings {
     pub fn dump(&self, env: &Env) -> serde_json::Result<serde_json::Value> {
         let mut dump = serde_json::to_value(self)?;
         dump["failover"] = serde_json::to_value(self.failover())?;
-        dump["finished_close"] = headwater_node_api::values::show_duration(self.finished_close()).into();
+        dump["finished_close"] =
+            headwater_node_admin_api::values::show_duration(self.finished_close()).into();
         dump["voters"] = self.voters().into();
         dump["cors_origin"] = self.access.cors_origins().unwrap_or_else(|| vec!["*".to_owned()]).into();
         dump["memory_limit"] = self.process.memory_limit.dump(env);
@@ -269,9 +272,9 @@ impl Settings {
     }
 
     /// `join` lists the peers to contact, which may include more than `--join`.
-    pub(crate) fn raft(&self, join: Vec<String>) -> Result<headwater_raft::Settings, ConfigError> {
+    pub(crate) fn raft(&self, join: Vec<String>) -> Result<headwater_node_raft::Settings, ConfigError> {
         let cluster = &self.cluster;
-        let mut settings = headwater_raft::Settings::new(cluster.peer);
+        let mut settings = headwater_node_raft::Settings::new(cluster.peer);
         settings.advertise = cluster.advertise_peer.clone();
         settings.join = join;
         settings.voters = self.voters();
@@ -290,7 +293,7 @@ impl Settings {
 
 /// Reserves file descriptors for storage, so that client connections cannot exhaust them.
 fn max_connections(configured: Option<usize>) -> usize {
-    let files = headwater_env::open_files();
+    let files = headwater_node_env::open_files();
     let most = usize::try_from(files - files / 8).unwrap_or(usize::MAX);
     match configured {
         Some(wanted) if wanted > most => {

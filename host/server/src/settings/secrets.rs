@@ -3,7 +3,7 @@
 use super::{Settings, invalid, is_loopback};
 use crate::config::ConfigError;
 use crate::secret::{self, Secret};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use serde_json::Value;
 use std::path::Path;
 

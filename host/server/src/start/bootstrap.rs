@@ -6,10 +6,10 @@
 use super::Start;
 use crate::Settings;
 use crate::store_probe::retry;
-use headwater_env::Env;
-use headwater_metadata::NodeId;
-use headwater_raft::{ClusterId, DataDir, DirError};
-use headwater_store::{Generation, Store, StoreError, layout};
+use headwater_node_env::Env;
+use headwater_node_metadata::NodeId;
+use headwater_node_raft::{ClusterId, DataDir, DirError};
+use headwater_node_store::{Generation, Store, StoreError, layout};
 use std::time::Duration;
 
 /// How long to wait for the first node to bootstrap the cluster.

@@ -1,7 +1,7 @@
 //! Decides how a node starts. Pure.
 
 use crate::settings::Mode;
-use headwater_raft::ClusterId;
+use headwater_node_raft::ClusterId;
 
 /// Decides how a node starts.
 pub fn decide(facts: &Facts) -> Decision {

@@ -12,16 +12,16 @@ use crate::store_probe::{probe, retry};
 use crate::{BootstrapError, NodeError, Settings, policy_sync, wal_store};
 use futures_util::future::try_join3;
 use futures_util::{FutureExt, TryFutureExt};
-use headwater_env::Env;
-use headwater_metadata::State;
 use headwater_node_archive::Archive;
+use headwater_node_env::Env;
 use headwater_node_http::StartedFlag;
-use headwater_node_recovery::auto::{Predecessor, Restored, Successor};
-use headwater_node_recovery::standby::{Declaration, highest_epoch};
-use headwater_node_recovery::{Reporter, Restore, RestoreOptions};
-use headwater_policy::Policies;
-use headwater_raft::{ClusterId, DataDir, StartError};
-use headwater_store::{Generation, Kind, StoreError, Stores};
+use headwater_node_metadata::State;
+use headwater_node_policy::Policies;
+use headwater_node_raft::{ClusterId, DataDir, StartError};
+use headwater_node_restore::auto::{Predecessor, Restored, Successor};
+use headwater_node_restore::standby::{Declaration, highest_epoch};
+use headwater_node_restore::{Reporter, Restore, RestoreOptions};
+use headwater_node_store::{Generation, Kind, StoreError, Stores};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -209,7 +209,7 @@ impl Preparation<'_> {
             dir = self.empty(dir, reporter).await?;
         }
 
-        headwater_env::fail_point!("start.planned");
+        headwater_node_env::fail_point!("start.planned");
         let start = match plan {
             Plan::Resume { is_restored } => Start::Resume { is_restored },
             Plan::Bootstrap => bootstrap::bootstrap(self.env, &mut dir, store).await?,

@@ -4,9 +4,9 @@
 use crate::credentials::Credentials;
 use crate::sockets::Sockets;
 use crate::{NodeError, Settings};
-use headwater_env::task::critical;
-use headwater_env::{Env, Listener};
 use headwater_node_admin::Admin;
+use headwater_node_env::task::critical;
+use headwater_node_env::{Env, Listener};
 use headwater_node_http::{ProcessRoutes, listen_without_node};
 use std::convert::Infallible;
 use std::sync::Arc;

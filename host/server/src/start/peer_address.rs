@@ -2,8 +2,8 @@
 
 use crate::Settings;
 use crate::config::ConfigError;
-use headwater_env::Env;
-use headwater_node_api::values::is_wildcard;
+use headwater_node_admin_api::values::is_wildcard;
+use headwater_node_env::Env;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 

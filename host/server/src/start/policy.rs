@@ -6,9 +6,9 @@ use super::standby;
 use crate::NodeError;
 use crate::config::ConfigError;
 use crate::store_probe::retry;
-use headwater_metadata::State;
-use headwater_policy::{NotReady, Policies};
-use headwater_store::Store;
+use headwater_node_metadata::State;
+use headwater_node_policy::{NotReady, Policies};
+use headwater_node_store::Store;
 
 /// Why this process would serve worse than one that has loaded the active policy.
 pub struct UnloadedPolicy(NotReady);

@@ -3,13 +3,13 @@
 
 use crate::retries::Retries;
 use crate::{Components, NodeError};
-use headwater_env::BoxFuture;
-use headwater_metadata::version::V15;
-use headwater_metadata::{Epoch, RetiredBy, Session, View};
 use headwater_node_archive::{ArchiveError, Archiver};
-use headwater_node_recovery::{SURVIVOR_GRACE, find_unknown_changes};
-use headwater_raft::StartError;
-use headwater_store::{Store, StoreError};
+use headwater_node_env::BoxFuture;
+use headwater_node_metadata::version::V15;
+use headwater_node_metadata::{Epoch, RetiredBy, Session, View};
+use headwater_node_raft::StartError;
+use headwater_node_restore::{SURVIVOR_GRACE, find_unknown_changes};
+use headwater_node_store::{Store, StoreError};
 use std::time::Duration;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);

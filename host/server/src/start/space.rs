@@ -2,9 +2,9 @@
 
 use crate::NodeError;
 use crate::config::ConfigError;
-use headwater_env::Env;
-use headwater_metadata::State;
-use headwater_raft::{ClusterId, DataDir};
+use headwater_node_env::Env;
+use headwater_node_metadata::State;
+use headwater_node_raft::{ClusterId, DataDir};
 use std::fmt::Display;
 use std::path::Path;
 

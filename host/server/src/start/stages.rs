@@ -18,23 +18,23 @@ use crate::sockets::Sockets;
 use crate::store_probe::{publish, retry};
 use crate::{Node, NodeError, archive, policy_sync, session, wal_store};
 use arc_swap::ArcSwapOption;
-use headwater_env::task::critical;
-use headwater_env::{BoxFuture, Env};
-use headwater_metadata::{Epoch, LockIdentity, LogPoint};
-use headwater_node_api::Phase;
+use headwater_node_admin_api::Phase;
 use headwater_node_archive::{Archive, Archiver};
 use headwater_node_auth::{Authenticator, Loaded};
 use headwater_node_control::{Movement, Rebalance};
+use headwater_node_env::task::critical;
+use headwater_node_env::{BoxFuture, Env};
 use headwater_node_http::{Frontend, ProcessRoutes};
+use headwater_node_metadata::{Epoch, LockIdentity, LogPoint};
 use headwater_node_peer::{ClusterPeers, Watermarks};
-use headwater_node_recovery::starts::Starts;
+use headwater_node_policy::Policies;
+use headwater_node_raft::{ClusterId, DataDir, DirError, Metadata, StartError};
+use headwater_node_restore::starts::Starts;
+use headwater_node_store::{Generation, Store, Stores};
 use headwater_node_stream::Streams;
 use headwater_node_subscriptions::{self as subscriptions, Subscriptions};
 use headwater_node_traces::{Exporter, Tracer};
 use headwater_node_transport::{Resolver, Transport};
-use headwater_policy::Policies;
-use headwater_raft::{ClusterId, DataDir, DirError, Metadata, StartError};
-use headwater_store::{Generation, Store, Stores};
 use std::sync::Arc;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -102,7 +102,7 @@ pub(crate) async fn run_stages(
         responder.note_progress();
     }
     startup.check_credentials(&stores.main, history).await?;
-    headwater_env::fail_point!("start.prepared");
+    headwater_node_env::fail_point!("start.prepared");
 
     let storage = startup.open_storage(&dir, stores, start).await?;
     // A node of a larger cluster may now wait for the others, for any length of time.
@@ -117,7 +117,7 @@ pub(crate) async fn run_stages(
         Ok(member) => member,
         Err(error) => return Err(startup.classify(error, start, storage.cluster)),
     };
-    headwater_env::fail_point!("start.joined");
+    headwater_node_env::fail_point!("start.joined");
 
     let epoch = session::first_epoch(epoch, &member.metadata);
     let subscriptions = startup.subscriptions(&member, listeners.address.clone());
@@ -311,7 +311,7 @@ impl Startup {
             history,
             started: &self.process.started,
         };
-        headwater_env::boxed(|| preparation.run(dir)).await
+        headwater_node_env::boxed(|| preparation.run(dir)).await
     }
 
     /// Fails if a later process has dropped a credential while this one was starting again. All other processes are
@@ -558,19 +558,19 @@ fn open_store(settings: &Settings, env: &Env, stores: Option<Stores>) -> Result<
 }
 
 fn open_policies(env: &Env, data: &std::path::Path) -> Result<Policies, NodeError> {
-    let code = headwater_policy::CompilationCache::open(env, &data.join("policies"));
+    let code = headwater_node_policy::CompilationCache::open(env, &data.join("policies"));
     if let Err(error) = &code {
         tracing::warn!(%error, "cannot open the policy cache; policies will be compiled at every start");
     }
 
-    let options = headwater_policy::Options {
+    let options = headwater_node_policy::Options {
         // Continuing could make this node's state diverge.
         on_host_failure: Arc::new(|failure| {
-            headwater_env::stderr::exit_with(1, &format!("{failure}; exiting"));
+            headwater_node_env::stderr::exit_with(1, &format!("{failure}; exiting"));
         }),
         clock: env.clock.clone(),
         code: code.ok(),
-        ..headwater_policy::Options::default()
+        ..headwater_node_policy::Options::default()
     };
     Policies::new(options).map_err(|e| NodeError::Policies(e.to_string()))
 }

@@ -2,7 +2,7 @@
 //! store was revoked. One deadline covers every step that needs it.
 
 use crate::{Components, NodeError};
-use headwater_raft::StartError;
+use headwater_node_raft::StartError;
 use std::time::Duration;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);

@@ -2,9 +2,9 @@
 
 use crate::Components;
 use futures_util::future::try_join_all;
-use headwater_metadata::{ObjectKey, Session, SessionState, State, WalFormat};
 use headwater_node_archive::{Archive, ArchiveError};
-use headwater_store::{Store, StoreError, layout};
+use headwater_node_metadata::{ObjectKey, Session, SessionState, State, WalFormat};
+use headwater_node_store::{Store, StoreError, layout};
 
 /// Something that the metadata needs in the store.
 #[derive(Clone, Copy, PartialEq)]

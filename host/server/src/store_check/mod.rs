@@ -17,10 +17,10 @@ pub mod watch;
 pub use peers::respond;
 
 use crate::{Components, NodeError};
-use headwater_env::Env;
-use headwater_metadata::NodeId;
-use headwater_raft::StartError;
-use headwater_store::StoreError;
+use headwater_node_env::Env;
+use headwater_node_metadata::NodeId;
+use headwater_node_raft::StartError;
+use headwater_node_store::StoreError;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use verdict::Verdict;
@@ -30,7 +30,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Waits until the store is known to be the cluster's, and fails if it is known not to be.
 pub async fn verify(parts: &Components) -> Result<(), NodeError> {
     // Planted bug: see tests/simulation/workloads/planted.rs.
-    headwater_env::fail_point!("bug.skip_store_check", {
+    headwater_node_env::fail_point!("bug.skip_store_check", {
         return Ok(());
     });
     let waiting = "cannot register yet: verifying that --store is the cluster's store";

@@ -3,10 +3,10 @@
 use super::verdict::{self, Comparison, Verdict};
 use crate::Components;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use headwater_node_peer::{RpcError, StoreMatch, compare_store};
-use headwater_raft::Member;
-use headwater_store::{Store, StoreError, Stores};
+use headwater_node_raft::Member;
+use headwater_node_store::{Store, StoreError, Stores};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -1,11 +1,11 @@
 //! Records in the data directory how far the archive, and a WAL in a separate store, have reached. A store in
 //! which they end earlier is older.
 
-use headwater_env::Env;
-use headwater_metadata::{Epoch, LogPoint, NodeId, Session, WalSeq};
 use headwater_node_archive::{Archive, ArchiveError};
-use headwater_raft::{ClusterId, Metadata};
-use headwater_store::{StoreError, Wal};
+use headwater_node_env::Env;
+use headwater_node_metadata::{Epoch, LogPoint, NodeId, Session, WalSeq};
+use headwater_node_raft::{ClusterId, Metadata};
+use headwater_node_store::{StoreError, Wal};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -65,7 +65,7 @@ pub async fn check(
     #[allow(unused_mut, reason = "only the fail point changes it")]
     let mut recorded = read_archive(env, data, cluster);
     // Planted bug: see tests/simulation/workloads/planted.rs.
-    headwater_env::fail_point!("bug.skip_store_check", {
+    headwater_node_env::fail_point!("bug.skip_store_check", {
         recorded = 0;
     });
     match find_end(env, archive, recorded).await? {

@@ -1,6 +1,6 @@
 //! Decides from the peers' responses whether this node uses the cluster's store. Pure.
 
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use headwater_node_peer::StoreMatch;
 use std::collections::BTreeSet;
 

@@ -4,10 +4,10 @@ use super::verdict::{self, Verdict};
 use super::{Round, peers, position, until_decided};
 use crate::{Components, NodeError};
 use futures_util::future::try_join_all;
-use headwater_metadata::version::V16;
-use headwater_metadata::{NodeId, Session, State, WalFormat, WalSeq, WalStore};
-use headwater_raft::StartError;
-use headwater_store::{Store, StoreError, wal};
+use headwater_node_metadata::version::V16;
+use headwater_node_metadata::{NodeId, Session, State, WalFormat, WalSeq, WalStore};
+use headwater_node_raft::StartError;
+use headwater_node_store::{Store, StoreError, wal};
 use std::collections::BTreeSet;
 
 /// A WAL that the metadata needs in this node's WAL store.

@@ -6,11 +6,11 @@
 
 use super::position::{self, ArchiveEnd};
 use crate::Components;
-use headwater_metadata::version::V17;
-use headwater_metadata::{Command, Session, WalFormat, WalSeq, WalServer};
 use headwater_node_archive::{Archive, Archiver};
+use headwater_node_metadata::version::V17;
+use headwater_node_metadata::{Command, Session, WalFormat, WalSeq, WalServer};
+use headwater_node_store::{StoreError, wal};
 use headwater_node_stream::Streams;
-use headwater_store::{StoreError, wal};
 use std::collections::BTreeSet;
 use std::future::pending;
 use std::pin::pin;

@@ -11,7 +11,7 @@ use crate::request::hedge::{Hedged, ResendIf};
 use crate::request::request_timeout;
 use crate::{Store, StoreError};
 use async_trait::async_trait;
-use headwater_env::count;
+use headwater_node_env::count;
 use object_store::path::Path;
 use object_store::{Error, ObjectStore, Result};
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use crate::backend::free_space::check_free_space;
 use crate::layout;
 use crate::store::PinnedClusterId;
 use bytes::Bytes;
-use headwater_env::{Disk, Folder};
+use headwater_node_env::{Disk, Folder};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::io;

@@ -3,7 +3,7 @@
 //! Node data directories may share the disk. A node that cannot write exits and cannot restart, and without
 //! nodes there is no garbage collection, so a completely full disk would never recover.
 
-use headwater_env::Folder;
+use headwater_node_env::Folder;
 use std::io;
 
 /// Enough for the metadata logs and snapshots of a few nodes, yet small relative to a store.

@@ -10,7 +10,7 @@ use crate::store::PinnedClusterId;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
-use headwater_env::{Env, is_flush_failure};
+use headwater_node_env::{Env, is_flush_failure};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{

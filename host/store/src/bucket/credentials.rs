@@ -7,7 +7,7 @@ use super::Provider;
 use crate::error::diagnosis::describe_for;
 use async_trait::async_trait;
 use futures_util::future::{BoxFuture, FutureExt, Shared};
-use headwater_env::{Env, Outage};
+use headwater_node_env::{Env, Outage};
 use object_store::CredentialProvider;
 use parking_lot::Mutex;
 use std::error::Error;
@@ -174,7 +174,7 @@ impl<T: Send + Sync + 'static> CredentialProvider for Refreshing<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_env::sim::World;
+    use headwater_node_env::sim::World;
     use std::io;
 
     struct Source {

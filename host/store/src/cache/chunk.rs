@@ -1,7 +1,7 @@
 //! Divides a read into range requests. Pure.
 
 use crate::object::format::{BLOCK_SIZE, BODY_OFFSET};
-use headwater_metadata::{ObjectKey, Run};
+use headwater_node_metadata::{ObjectKey, Run};
 use std::ops::Range;
 
 /// The unread part of a run.

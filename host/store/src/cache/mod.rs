@@ -25,8 +25,8 @@ use file::FilePool;
 use futures_util::FutureExt;
 use futures_util::future::try_join;
 use futures_util::stream::BoxStream;
-use headwater_env::add;
-use headwater_metadata::{ObjectKey, Position, Run};
+use headwater_node_env::add;
+use headwater_node_metadata::{ObjectKey, Position, Run};
 use parking_lot::Mutex;
 use scan::Scan;
 use std::collections::{BTreeMap, VecDeque};
@@ -34,7 +34,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::{OnceCell, Semaphore};
 
-headwater_env::counters! {
+headwater_node_env::counters! {
     /// Counters of a block cache.
     CacheCounters, CacheCounterSnapshot {
         /// Blocks that were in memory.
@@ -307,8 +307,8 @@ mod tests {
     use super::*;
     use crate::testing::{Fault, Faults, Op};
     use futures_util::StreamExt;
-    use headwater_env::sim::World;
-    use headwater_metadata::{Epoch, NodeId, Session};
+    use headwater_node_env::sim::World;
+    use headwater_node_metadata::{Epoch, NodeId, Session};
     use object_store::memory::InMemory;
 
     #[tokio::test(start_paused = true)]

@@ -73,7 +73,7 @@ mod tests {
     use super::*;
     use crate::testing::Faults;
     use crate::{Kind, StoreCondition};
-    use headwater_env::sim::World;
+    use headwater_node_env::sim::World;
     use object_store::memory::InMemory;
     use std::sync::Arc;
 

@@ -3,7 +3,7 @@
 use crate::format::checksum::crc32c;
 use crate::format::version::UnsupportedVersion;
 use bytes::Bytes;
-use headwater_metadata::{Epoch, NodeId, Session};
+use headwater_node_metadata::{Epoch, NodeId, Session};
 use sha2::{Digest, Sha256};
 
 /// Length of a header.

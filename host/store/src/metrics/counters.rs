@@ -1,6 +1,6 @@
 //! Store request counters, cumulative since process start.
 
-headwater_env::counters! {
+headwater_node_env::counters! {
     /// Counters of a store.
     Counters, CounterSnapshot {
         /// Put requests sent to the store, including retries.

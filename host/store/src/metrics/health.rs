@@ -6,7 +6,7 @@ use crate::error::failure::{FailureKind, Reason};
 use crate::metrics::stats::Method;
 use crate::request::hedge::{Hedged, ResendIf};
 use crate::{Store, layout};
-use headwater_env::{BoxFuture, count};
+use headwater_node_env::{BoxFuture, count};
 use object_store::path::Path;
 use object_store::{Error, ObjectStoreExt, PutMode, PutPayload, PutResult};
 use std::ops::Range;
@@ -302,7 +302,7 @@ mod tests {
     use super::*;
     use crate::Kind;
     use crate::testing::{Fault, Faults, Op};
-    use headwater_env::sim::World;
+    use headwater_node_env::sim::World;
     use object_store::memory::InMemory;
     use std::sync::Arc;
 

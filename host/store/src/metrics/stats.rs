@@ -3,7 +3,7 @@
 use crate::Store;
 use crate::metrics::health::{Activity, Health};
 use crate::request::is_missing_object;
-use headwater_env::{Histogram, HistogramSnapshot, count};
+use headwater_node_env::{Histogram, HistogramSnapshot, count};
 use object_store::Error;
 use object_store::path::Path;
 use parking_lot::Mutex;
@@ -139,7 +139,7 @@ impl Store {
 mod tests {
     use crate::testing::{Fault, Faults, Op};
     use crate::{Kind, Store};
-    use headwater_env::sim::World;
+    use headwater_node_env::sim::World;
     use object_store::memory::InMemory;
     use object_store::path::Path;
     use std::sync::Arc;

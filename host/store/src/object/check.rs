@@ -3,7 +3,7 @@
 use super::reader::{ReadError, read_checked, read_range, unavailable};
 use crate::Store;
 use futures_util::TryStreamExt;
-use headwater_metadata::Piece;
+use headwater_node_metadata::Piece;
 use tokio::sync::Semaphore;
 
 /// Larger runs are verified by block, so that they need not fit in memory.

@@ -7,7 +7,7 @@ use crate::format::checksum::crc32c;
 use crate::{Store, layout};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, Shared, WeakShared};
-use headwater_metadata::{Checkpoint, ObjectKey};
+use headwater_node_metadata::{Checkpoint, ObjectKey};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 

@@ -7,7 +7,7 @@ use crate::format::checksum::{crc32c, crc32c_append};
 use crate::format::header::{self, u32_at};
 use crate::format::version::UnsupportedVersion;
 use bytes::{BufMut, Bytes, BytesMut};
-use headwater_metadata::{Checkpoint, ObjectKey, Position, Run, StreamEpoch, StreamId};
+use headwater_node_metadata::{Checkpoint, ObjectKey, Position, Run, StreamEpoch, StreamId};
 use serde::{Deserialize, Serialize};
 
 /// Bytes per checksum, counted from the end of the header.
@@ -157,7 +157,7 @@ pub(crate) fn name(key: ObjectKey) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_metadata::{Epoch, NodeId, Session};
+    use headwater_node_metadata::{Epoch, NodeId, Session};
     use proptest::prelude::*;
 
     fn parts() -> impl Strategy<Value = Vec<Bytes>> {

@@ -6,7 +6,7 @@ use crate::format::checksum::crc32c;
 use crate::format::header::check_version;
 use crate::{Store, StoreError, layout};
 use bytes::Bytes;
-use headwater_metadata::{ObjectKey, Piece};
+use headwater_node_metadata::{ObjectKey, Piece};
 use std::collections::BTreeMap;
 
 /// A data object held in memory for verification.

@@ -6,7 +6,7 @@ use crate::format::checksum::crc32c;
 use crate::{Kind, Store};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
-use headwater_metadata::{ObjectKey, Piece};
+use headwater_node_metadata::{ObjectKey, Piece};
 use std::ops::Range;
 use tokio::sync::Semaphore;
 
@@ -119,8 +119,8 @@ impl Span {
 mod tests {
     use super::*;
     use crate::object::{Keys, Writer, put};
-    use headwater_env::Env;
-    use headwater_metadata::{Epoch, NodeId, Position, Session, StreamEpoch, StreamId};
+    use headwater_node_env::Env;
+    use headwater_node_metadata::{Epoch, NodeId, Position, Session, StreamEpoch, StreamId};
 
     /// Two objects with ten runs each. Run `n` is 100 times the byte `n`.
     async fn stored() -> (Store, Vec<Piece>) {

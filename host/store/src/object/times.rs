@@ -9,7 +9,7 @@ use crate::Store;
 use crate::compact::AT_ONCE;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
-use headwater_metadata::{ObjectKey, Position, Run};
+use headwater_node_metadata::{ObjectKey, Position, Run};
 use serde::de::Deserialize;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -166,8 +166,8 @@ pub async fn read_times(store: &Store, runs: &[Run]) -> Vec<Result<Times, ReadEr
 mod tests {
     use super::*;
     use crate::object::{Keys, Writer, put};
-    use headwater_env::Env;
-    use headwater_metadata::{Epoch, NodeId, Session, StreamEpoch, StreamId};
+    use headwater_node_env::Env;
+    use headwater_node_metadata::{Epoch, NodeId, Session, StreamEpoch, StreamId};
     use proptest::prelude::*;
 
     fn times(start: u64, seconds: &[u32]) -> Times {

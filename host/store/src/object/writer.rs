@@ -8,8 +8,10 @@ use crate::format::header::{self, Header, Kind};
 use crate::layout;
 use crate::request::create::Created;
 use bytes::Bytes;
-use headwater_env::fail_point;
-use headwater_metadata::{Checkpoint, ObjectKey, Position, Run, Session, StreamEpoch, StreamId, StreamRun};
+use headwater_node_env::fail_point;
+use headwater_node_metadata::{
+    Checkpoint, ObjectKey, Position, Run, Session, StreamEpoch, StreamId, StreamRun,
+};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Allocates the keys of a session's data objects.

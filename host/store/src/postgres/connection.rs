@@ -4,7 +4,7 @@ use super::error::Error;
 use super::password;
 use super::settings::Settings;
 use super::warnings::Warnings;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;

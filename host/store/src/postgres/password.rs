@@ -2,7 +2,7 @@
 
 use super::settings::{Endpoint, Settings};
 use encoding_rs::UTF_8;
-use headwater_env::Disk;
+use headwater_node_env::Disk;
 use std::path::PathBuf;
 
 /// Where the password comes from.

@@ -7,7 +7,7 @@ use super::error::Error;
 use super::primary::{self, Connected, Primary, STARTED};
 use super::settings::Settings;
 use crate::backend::database::Server;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;

@@ -8,7 +8,7 @@ use super::error::Error;
 use super::settings::Settings;
 use super::warnings::Warnings;
 use crate::backend::database::Server;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use tokio::sync::watch;

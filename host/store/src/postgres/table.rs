@@ -9,7 +9,7 @@ use super::settings::Settings;
 use super::vacuum::Vacuum;
 use crate::backend::database::Server;
 use bytes::{Bytes, BytesMut};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use object_store::PutPayload;
 use object_store::path::Path;
 use std::collections::BTreeSet;

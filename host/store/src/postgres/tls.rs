@@ -1,6 +1,6 @@
 //! `sslmode`, `sslrootcert` and client certificates, on rustls.
 
-use headwater_env::Disk;
+use headwater_node_env::Disk;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio_postgres::config::SslMode;

@@ -1,6 +1,6 @@
 //! What the database warns of or prevents, without failing a client's request. For the log and for diagnosis.
 
-use headwater_env::Env;
+use headwater_node_env::Env;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -11,7 +11,7 @@ use crate::metrics::stats::Method;
 use crate::request::hedge::{Hedged, ResendIf, stall_timeout};
 use crate::request::request_timeout;
 use bytes::Bytes;
-use headwater_env::{BoxFuture, add, count};
+use headwater_node_env::{BoxFuture, add, count};
 use object_store::path::Path;
 use object_store::{Error, PutMode, PutPayload};
 use std::sync::Arc;

@@ -6,7 +6,7 @@ use crate::error::failure::{Failure, Reason};
 use crate::metrics::stats::Method;
 use crate::{Store, StoreError};
 use futures_util::stream::{BoxStream, ReadyChunks, StreamExt};
-use headwater_env::add;
+use headwater_node_env::add;
 use object_store::ObjectMeta;
 use object_store::path::Path;
 use parking_lot::Mutex;
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
     use crate::Kind;
     use crate::testing::{Fault, Faults, Op};
-    use headwater_env::sim::World;
+    use headwater_node_env::sim::World;
     use object_store::ObjectStoreExt;
     use object_store::memory::InMemory;
     use std::sync::Arc;

@@ -4,7 +4,7 @@
 //! missing or serve its own error page.
 
 use crate::{Store, StoreError};
-use headwater_env::Backoff;
+use headwater_node_env::Backoff;
 use std::future::Future;
 use std::time::Duration;
 

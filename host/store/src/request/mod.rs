@@ -16,7 +16,7 @@ use crate::error::storage_class;
 use crate::metrics::stats::Method;
 use crate::store::Store;
 use futures_util::StreamExt;
-use headwater_env::{Backoff, add};
+use headwater_node_env::{Backoff, add};
 use object_store::path::Path;
 use object_store::{Error, ObjectStoreExt};
 use std::fmt::Display;

@@ -9,7 +9,7 @@ use crate::request::hedge::{Hedged, MAX_BYTES, Received, ResendIf};
 use crate::request::request_timeout;
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt};
-use headwater_env::{BoxFuture, add, count};
+use headwater_node_env::{BoxFuture, add, count};
 use object_store::path::Path;
 use object_store::{Error, GetOptions, GetRange};
 use parking_lot::Mutex;

@@ -4,7 +4,7 @@
 //! asks for a pause with `Retry-After`, only probes are sent. A few failures change nothing.
 
 use crate::metrics::stats::Method;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -167,7 +167,7 @@ impl fmt::Debug for Throttle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_env::sim::World;
+    use headwater_node_env::sim::World;
 
     fn throttle() -> (Throttle, Env) {
         let env = World::new(1).env("n1");

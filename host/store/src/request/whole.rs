@@ -5,7 +5,7 @@ use crate::metrics::stats::Method;
 use crate::request::create::Created;
 use crate::{Pinned, Store, StoreError};
 use bytes::Bytes;
-use headwater_env::add;
+use headwater_node_env::add;
 use object_store::path::Path;
 use object_store::{PutMode, PutOptions};
 use std::time::Duration;

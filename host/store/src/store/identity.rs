@@ -4,7 +4,7 @@ use crate::error::failure::FailureKind;
 use crate::wal::folder;
 use crate::{Store, StoreError, layout};
 use bytes::Bytes;
-use headwater_metadata::{ObjectKey, Session};
+use headwater_node_metadata::{ObjectKey, Session};
 use std::time::Duration;
 
 const DELETE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -12,7 +12,7 @@ use std::ops::Deref;
 /// A plain [`Store`] cannot delete:
 ///
 /// ```compile_fail,E0599
-/// async fn delete(store: &headwater_store::Store) {
+/// async fn delete(store: &headwater_node_store::Store) {
 ///     store.delete_objects(&[]).await.unwrap();
 /// }
 /// ```
@@ -64,7 +64,7 @@ impl Store {
 
     fn pinned_to(&self, server: Option<Server>) -> Pinned {
         // Planted bug: see tests/simulation/workloads/planted.rs.
-        headwater_env::fail_point_blocking!("bug.skip_pin", {
+        headwater_node_env::fail_point_blocking!("bug.skip_pin", {
             return self.on_any_server();
         });
         match self.backend().database() {

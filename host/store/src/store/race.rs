@@ -11,7 +11,7 @@ use crate::request::request_timeout;
 use crate::{Store, StoreError, layout};
 use bytes::Bytes;
 use futures_util::future::join_all;
-use headwater_env::{add, count};
+use headwater_node_env::{add, count};
 use object_store::PutMode;
 use object_store::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};

@@ -6,8 +6,8 @@
 use crate::error::failure::{FailureKind, Reason};
 use crate::store::parse_cluster;
 use crate::{Pinned, Store, StoreError, layout};
-use headwater_env::BoxFuture;
-use headwater_metadata::WalStore;
+use headwater_node_env::BoxFuture;
+use headwater_node_metadata::WalStore;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 use super::*;
 use crate::Kind;
-use headwater_env::sim::World;
+use headwater_node_env::sim::World;
 use object_store::memory::InMemory;
 use parking_lot::Mutex;
 

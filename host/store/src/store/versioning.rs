@@ -4,7 +4,7 @@ use crate::Store;
 use crate::backend::Backend;
 use crate::error::diagnosis::causes;
 use crate::metrics::health::TestObject;
-use headwater_env::count;
+use headwater_node_env::count;
 use http::HeaderMap;
 use object_store::path::Path;
 use object_store::{Error, GetOptions};

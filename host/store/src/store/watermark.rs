@@ -2,13 +2,13 @@
 //!
 //! Garbage collection deletes objects that an older copy of a data directory would still reference. So the
 //! log position is recorded before any deletion, and nodes do not serve from a shorter log
-//! (`headwater_raft::Options::reached`). The position is encoded in the key, so no watermark is ever
+//! (`headwater_node_raft::Options::reached`). The position is encoded in the key, so no watermark is ever
 //! overwritten.
 
 use crate::{Pinned, layout};
 use crate::{Store, StoreError};
 use bytes::Bytes;
-use headwater_metadata::LogPoint;
+use headwater_node_metadata::LogPoint;
 use std::collections::BTreeSet;
 
 const TEXT: &[u8] =

@@ -7,7 +7,7 @@ use super::{folder, format};
 use crate::format::header::Version;
 use crate::request::create::Created;
 use crate::{Store, StoreError, layout};
-use headwater_metadata::{Session, WalFormat, WalSeq, WalServer};
+use headwater_node_metadata::{Session, WalFormat, WalSeq, WalServer};
 use std::ops::Range;
 
 impl Store {

@@ -1,6 +1,6 @@
 //! WAL counters.
 
-headwater_env::counters! {
+headwater_node_env::counters! {
     /// Counters of a write-ahead log.
     WalCounters, WalCounterSnapshot {
         /// WAL groups that became durable. Each is one object, or one write to a file WAL.

@@ -4,7 +4,7 @@
 
 use super::{Wal, WalError};
 use crate::Pinned;
-use headwater_metadata::WalSeq;
+use headwater_node_metadata::WalSeq;
 use std::io;
 
 /// The latest cut of a WAL.

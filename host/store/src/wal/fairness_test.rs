@@ -3,9 +3,9 @@
 use super::*;
 use crate::testing::{Fault, Faults, Gate, Op};
 use crate::{Kind, Store};
-use headwater_env::Clock;
-use headwater_env::sim::World;
-use headwater_metadata::{Epoch, NodeId, Session};
+use headwater_node_env::Clock;
+use headwater_node_env::sim::World;
+use headwater_node_metadata::{Epoch, NodeId, Session};
 use object_store::memory::InMemory;
 use parking_lot::Mutex;
 use proptest::prelude::*;

@@ -13,9 +13,9 @@ use super::queue::QueuedRecord;
 use super::writer::{Durable, Permit, Responder, Shared};
 use super::{Extent, Record, WalError};
 use crate::memory::budget::SMALL;
-use headwater_env::serial::WaitMode;
-use headwater_env::{BoxFuture, add, fail_point, raise};
-use headwater_metadata::WalSeq;
+use headwater_node_env::serial::WaitMode;
+use headwater_node_env::{BoxFuture, add, fail_point, raise};
+use headwater_node_metadata::WalSeq;
 use std::collections::VecDeque;
 use std::future::{pending, poll_fn};
 use std::sync::Arc;
@@ -280,7 +280,7 @@ impl Flusher {
 
             let seq = upload.seq;
             let expected = self.shared.durable.load(Ordering::Relaxed);
-            headwater_env::invariant!(
+            headwater_node_env::invariant!(
                 seq.0 == expected,
                 "WAL group {seq} has become durable in place of {expected}"
             );

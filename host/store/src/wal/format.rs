@@ -9,7 +9,7 @@ use crate::format::checksum::{crc32c, crc32c_append};
 use crate::format::header::{self, Header, Kind, Version, u32_at, u64_at};
 use crate::format::version::UnsupportedVersion;
 use bytes::{BufMut, Bytes, BytesMut};
-use headwater_metadata::{Epoch, NodeId, Position, Session, StreamEpoch, StreamId, WalSeq};
+use headwater_node_metadata::{Epoch, NodeId, Position, Session, StreamEpoch, StreamId, WalSeq};
 
 /// Fixed part of a record: checksum, stream, epoch, start, lengths, flags.
 const RECORD: usize = 40;

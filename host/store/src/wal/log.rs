@@ -3,9 +3,9 @@
 use super::WalError;
 use crate::Pinned;
 use bytes::Bytes;
-use headwater_env::BoxFuture;
-use headwater_env::serial::WaitMode;
-use headwater_metadata::WalSeq;
+use headwater_node_env::BoxFuture;
+use headwater_node_env::serial::WaitMode;
+use headwater_node_metadata::WalSeq;
 use std::io;
 
 /// Storage for WAL groups.

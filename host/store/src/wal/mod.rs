@@ -32,7 +32,7 @@ pub use peek::peek;
 pub use writer::{Permit, Ticket, Wal};
 
 use bytes::Bytes;
-use headwater_metadata::{Position, StreamEpoch, StreamId, WalSeq};
+use headwater_node_metadata::{Position, StreamEpoch, StreamId, WalSeq};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -9,9 +9,9 @@ use crate::request::create::Created;
 use crate::{Kind, Store};
 use crate::{Pinned, layout};
 use bytes::Bytes;
-use headwater_env::BoxFuture;
-use headwater_env::serial::WaitMode;
-use headwater_metadata::{Session, WalSeq};
+use headwater_node_env::BoxFuture;
+use headwater_node_env::serial::WaitMode;
+use headwater_node_metadata::{Session, WalSeq};
 
 /// The groups in flight to a bucket. Copies of a group do not count, since they have its number.
 const BUCKET_IN_FLIGHT: usize = 4;

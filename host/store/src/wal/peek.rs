@@ -6,7 +6,7 @@ use super::seal::SealedLog;
 use crate::format::header::check_version;
 use crate::{Store, StoreError, layout};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use headwater_metadata::{Session, WalFormat, WalSeq};
+use headwater_node_metadata::{Session, WalFormat, WalSeq};
 use std::ops::Range;
 
 /// Objects read concurrently. This many consecutive absent objects are taken to be past the end.

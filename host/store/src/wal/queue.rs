@@ -5,7 +5,7 @@
 use super::Record;
 use super::writer::{Permit, Responder};
 use crate::memory::budget::SMALL;
-use headwater_metadata::StreamId;
+use headwater_node_metadata::StreamId;
 use std::collections::{BTreeMap, VecDeque};
 
 /// A queued record.

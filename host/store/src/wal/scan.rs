@@ -5,8 +5,8 @@ use super::format::{self, Decoded};
 use crate::format::header::check_version;
 use crate::{Store, StoreError, layout};
 use futures_util::stream::{FuturesOrdered, StreamExt};
-use headwater_env::BoxFuture;
-use headwater_metadata::{Session, WalSeq};
+use headwater_node_env::BoxFuture;
+use headwater_node_metadata::{Session, WalSeq};
 use std::time::Duration;
 
 /// Concurrent reads at first. The window doubles with each round trip, so a short WAL costs few requests.

@@ -13,8 +13,8 @@ use crate::format::header::check_version;
 use crate::layout;
 use crate::request::create::Created;
 use crate::{Kind, Store, StoreError};
-use headwater_env::fail_point;
-use headwater_metadata::{Session, WalFormat, WalSeq};
+use headwater_node_env::fail_point;
+use headwater_node_metadata::{Session, WalFormat, WalSeq};
 
 /// A sealed WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

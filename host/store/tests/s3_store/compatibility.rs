@@ -2,8 +2,8 @@
 
 use crate::server::{self, Scripted, script};
 use crate::{keys, probe_log, setup};
-use headwater_env::Env;
-use headwater_store::StoreError;
+use headwater_node_env::Env;
+use headwater_node_store::StoreError;
 use object_store::path::Path;
 use std::time::Duration;
 
@@ -89,7 +89,7 @@ async fn every_operation_reports_the_root_cause_and_the_setting() {
         store.read_object(&path).await.unwrap_err(),
         store.list_objects(&path).await.unwrap_err(),
         store.put_peer(crate::N1.node, "address").await.unwrap_err(),
-        headwater_store::collect::sessions(&store, crate::N1.node).await.unwrap_err(),
+        headwater_node_store::collect::sessions(&store, crate::N1.node).await.unwrap_err(),
     ] {
         let error = error.to_string();
         assert!(error.contains("Connection refused") && error.contains("AWS_ENDPOINT"), "{error}");
@@ -144,7 +144,7 @@ async fn a_failing_store_does_not_clear_the_versioning_warning() {
 async fn a_copy_that_exceeds_the_write_limit_of_its_key_finds_the_original() {
     let (store, server) = setup().await;
     store.create_object(&Path::from("first"), "x".into()).await.unwrap();
-    headwater_store::testing::allow_hedges(&store, true);
+    headwater_node_store::testing::allow_hedges(&store, true);
     let refusal = Scripted::Refuse("PUT", "429 Too Many Requests", "Retry-After: 60\r\n");
     script(&server, [Scripted::DoThenStall("PUT"), refusal]);
     assert_eq!(store.create_object(&Path::from("second"), "x".into()).await.unwrap(), None);

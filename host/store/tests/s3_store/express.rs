@@ -2,10 +2,10 @@
 
 use crate::server::{self, EXPRESS_BUCKET, Server};
 use crate::{N1, append, start, submit};
-use headwater_env::{BoxFuture, Clock, Env};
-use headwater_metadata::{Epoch, NodeId, Session, WalFormat, WalSeq};
-use headwater_store::wal::seal::seal;
-use headwater_store::{Store, WalError, layout};
+use headwater_node_env::{BoxFuture, Clock, Env};
+use headwater_node_metadata::{Epoch, NodeId, Session, WalFormat, WalSeq};
+use headwater_node_store::wal::seal::seal;
+use headwater_node_store::{Store, WalError, layout};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

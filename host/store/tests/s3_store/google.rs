@@ -2,10 +2,10 @@
 
 use crate::server::{self, Scripted, Server, script};
 use crate::{N1, append, probe_log, start, submit};
-use headwater_env::Env;
-use headwater_metadata::{Epoch, NodeId, Session, WalFormat, WalSeq};
-use headwater_store::wal::seal::seal;
-use headwater_store::{Kind, Store, StoreError, WalError};
+use headwater_node_env::Env;
+use headwater_node_metadata::{Epoch, NodeId, Session, WalFormat, WalSeq};
+use headwater_node_store::wal::seal::seal;
+use headwater_node_store::{Kind, Store, StoreError, WalError};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ async fn setup() -> (Store, Arc<Mutex<Server>>) {
         [("GOOGLE_BEARER_TOKEN", "dummy"), ("GOOGLE_BASE_URL", &endpoint), ("GOOGLE_ALLOW_HTTP", "true")];
     let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
     let store = Store::open_with("gs://bucket/some/prefix", Env::real(), settings).expect("opened");
-    headwater_store::testing::allow_hedges(&store, false);
+    headwater_node_store::testing::allow_hedges(&store, false);
     (store, server)
 }
 

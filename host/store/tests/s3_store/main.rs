@@ -6,12 +6,12 @@ mod google;
 mod server;
 
 use futures_util::StreamExt;
-use headwater_metadata::{
+use headwater_node_metadata::{
     Epoch, LogPoint, NodeId, ObjectKey, Position, Session, StreamEpoch, StreamId, WalFormat, WalSeq,
 };
-use headwater_store::recover::{Replayed, delete_log, delete_rest, replay};
-use headwater_store::wal::seal::seal;
-use headwater_store::{Record, Store, Ticket, Wal, WalSettings, collect, layout};
+use headwater_node_store::recover::{Replayed, delete_log, delete_rest, replay};
+use headwater_node_store::wal::seal::seal;
+use headwater_node_store::{Record, Store, Ticket, Wal, WalSettings, collect, layout};
 use server::{CREDENTIALS, Quirk, Scripted, Server, script};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

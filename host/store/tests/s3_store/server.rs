@@ -1,8 +1,8 @@
 //! A minimal S3 server with scripted faults.
 
-use headwater_env::Env;
-use headwater_store::testing::allow_hedges;
-use headwater_store::{Kind, Store};
+use headwater_node_env::Env;
+use headwater_node_store::testing::allow_hedges;
+use headwater_node_store::{Kind, Store};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
@@ -216,7 +216,10 @@ fn kind_of(method: &str, target: &str) -> String {
 }
 
 /// Serves one connection, request by request.
-async fn serve(mut stream: Box<dyn headwater_env::Connection>, server: Arc<Mutex<Server>>) -> Option<()> {
+async fn serve(
+    mut stream: Box<dyn headwater_node_env::Connection>,
+    server: Arc<Mutex<Server>>,
+) -> Option<()> {
     loop {
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {

@@ -1,6 +1,6 @@
 //! Tracks since when a session could accept appends without interruption, and when it has seen each log entry. Pure.
 
-use headwater_metadata::{CloseTimer, WalSeq};
+use headwater_node_metadata::{CloseTimer, WalSeq};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -109,7 +109,7 @@ impl Outages {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_metadata::Renewal;
+    use headwater_node_metadata::Renewal;
 
     /// The log gains an entry each second.
     fn sample(second: u64) -> Sample {

@@ -6,7 +6,7 @@ use crate::Inner;
 use crate::api::StreamError;
 use crate::lifecycle::acquire::Purpose;
 use crate::open::Phase;
-use headwater_metadata::{Effective, NodeId, StreamId, View};
+use headwater_node_metadata::{Effective, NodeId, StreamId, View};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;

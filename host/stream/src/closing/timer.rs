@@ -2,7 +2,7 @@
 //!
 //! It runs on the owner's monotonic clock.
 
-use headwater_metadata::Renewal;
+use headwater_node_metadata::Renewal;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
 

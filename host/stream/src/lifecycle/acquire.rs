@@ -14,15 +14,15 @@ use crate::write::layers::Layers;
 use crate::{Inner, log};
 use bytes::Bytes;
 use futures_util::future::{OptionFuture, join, try_join_all};
-use headwater_env::{BoxFuture, count, fail_point, limit_disk_reads};
-use headwater_metadata::decision::PlacementCause;
-use headwater_metadata::version::V16;
-use headwater_metadata::{
+use headwater_node_env::{BoxFuture, count, fail_point, limit_disk_reads};
+use headwater_node_metadata::decision::PlacementCause;
+use headwater_node_metadata::version::V16;
+use headwater_node_metadata::{
     Checkpoint, Command, Outcome, Rejection, Renewal, Stream, StreamEpoch, StreamId, View,
 };
-use headwater_raft::{NotArchived, ProposeError};
-use headwater_store::layout;
-use headwater_store::object::ReadError;
+use headwater_node_raft::{NotArchived, ProposeError};
+use headwater_node_store::layout;
+use headwater_node_store::object::ReadError;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -158,7 +158,7 @@ impl Inner {
         let (sender, opening) = watch::channel(None);
         openers.insert(id, opening.clone());
         let inner = self.clone();
-        tokio::spawn(headwater_raft::in_request(async move {
+        tokio::spawn(headwater_node_raft::in_request(async move {
             let result = limit_disk_reads(pin!(inner.opener(id, slot, purpose)), || true).await;
             inner.openers.0.lock().remove(&id);
             sender.send_replace(Some(result));

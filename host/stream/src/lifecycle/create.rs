@@ -9,13 +9,13 @@ use crate::lifecycle::fork::inherited;
 use crate::quota::QuotaExceeded;
 use crate::write::append::APPEND_LIMIT;
 use crate::{Inner, seconds};
-use headwater_env::{count, fail_point};
-use headwater_metadata::{
+use headwater_node_env::{count, fail_point};
+use headwater_node_metadata::{
     Answer, CloseAfter, CreateStream, ForkOf, InitialOwnership, Outcome, Position, Rejection, Retention, Run,
     StreamEpoch, StreamId,
 };
 use headwater_node_protocol::media::same_type;
-use headwater_store::object::{self, Object, Writer};
+use headwater_node_store::object::{self, Object, Writer};
 use std::sync::Arc;
 use std::time::Duration;
 

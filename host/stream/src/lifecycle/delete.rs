@@ -10,8 +10,8 @@ use crate::lifecycle::expiry;
 use crate::lifecycle::step::{Step, next};
 use crate::open::{OpenStream, Phase};
 use futures_util::StreamExt;
-use headwater_env::count;
-use headwater_metadata::{Command, Outcome, Position, Rejection, Stream, StreamId};
+use headwater_node_env::count;
+use headwater_node_metadata::{Command, Outcome, Position, Rejection, Stream, StreamId};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -258,5 +258,5 @@ impl Inner {
 
 /// Whether some session has opened the stream and not yet released it.
 fn is_open(stream: &Stream) -> bool {
-    matches!(stream.ownership, headwater_metadata::Ownership::Opened(_))
+    matches!(stream.ownership, headwater_node_metadata::Ownership::Opened(_))
 }

@@ -4,7 +4,7 @@ use crate::Inner;
 use crate::api::StreamError;
 use crate::open::{OpenStream, Phase};
 use crate::registry::{OpenSlot, Registry};
-use headwater_env::add;
+use headwater_node_env::add;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 //! Only the owner touches a stream. A stream that is not open expires by the last touch in the metadata, and
 //! is deleted by id and epoch so that a delayed command is harmless.
 
-use headwater_metadata::{Expiry, Retention, Stream};
+use headwater_node_metadata::{Expiry, Retention, Stream};
 
 /// The expiry time in Unix milliseconds.
 pub fn expires_ms(expiry: Expiry, touched_ms: u64) -> Option<u64> {

@@ -4,8 +4,8 @@
 use super::evict::least_recently_used;
 use crate::Inner;
 use crate::open::OpenStream;
-use headwater_env::add;
-use headwater_metadata::StreamId;
+use headwater_node_env::add;
+use headwater_node_metadata::StreamId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

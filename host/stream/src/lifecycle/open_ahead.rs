@@ -4,9 +4,9 @@ use crate::Inner;
 use crate::lifecycle::acquire::Purpose;
 use crate::lifecycle::step::is_only_candidate;
 use crate::registry::OpenSlot;
-use headwater_metadata::decision::Trigger;
-use headwater_metadata::version::V20;
-use headwater_metadata::{Effective, Node, Ownership, StreamId, View};
+use headwater_node_metadata::decision::Trigger;
+use headwater_node_metadata::version::V20;
+use headwater_node_metadata::{Effective, Node, Ownership, StreamId, View};
 use std::sync::Arc;
 
 /// No client still waits for an older placement, which a node sees when it catches up.

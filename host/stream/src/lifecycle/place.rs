@@ -4,9 +4,9 @@ use crate::Inner;
 use crate::api::StreamError;
 use crate::lifecycle::step::{is_only_choice, replaceable_choice};
 use crate::log::Log;
-use headwater_env::count;
-use headwater_metadata::decision::PlacementCause;
-use headwater_metadata::{Answer, Digest, Node, NodeId, Outcome, Rejection, Stream, StreamId, View};
+use headwater_node_env::count;
+use headwater_node_metadata::decision::PlacementCause;
+use headwater_node_metadata::{Answer, Digest, Node, NodeId, Outcome, Rejection, Stream, StreamId, View};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -20,15 +20,15 @@ use crate::api::StreamError;
 use crate::write::checkpoint::DecodeError;
 use batch::{Batch, CONCURRENT_BATCHES, PreparedBatch};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use headwater_env::{add, count, fail_point};
-use headwater_metadata::version::V17;
-use headwater_metadata::{
+use headwater_node_env::{add, count, fail_point};
+use headwater_node_metadata::version::V17;
+use headwater_node_metadata::{
     CloseReasons, Command, Outcome, Recovered, Rejection, Retired, Session, StreamId, View, WalFormat,
 };
-use headwater_store::recover::{Replayed, delete_log};
-use headwater_store::wal::reaches;
-use headwater_store::wal::seal::{SealedLog, Sealer, is_lost};
-use headwater_store::{Kind, Store, StoreError};
+use headwater_node_store::recover::{Replayed, delete_log};
+use headwater_node_store::wal::reaches;
+use headwater_node_store::wal::seal::{SealedLog, Sealer, is_lost};
+use headwater_node_store::{Kind, Store, StoreError};
 use replay::{Replay, ReplayedStreams, is_open_in};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -159,7 +159,7 @@ impl Inner {
     /// caller has waited.
     fn remaining_lease(&self, view: &View, retired: &Retired) -> Duration {
         // Planted bug: see tests/simulation/workloads/planted.rs.
-        headwater_env::fail_point_blocking!("bug.skip_lease_wait", {
+        headwater_node_env::fail_point_blocking!("bug.skip_lease_wait", {
             return Duration::ZERO;
         });
         let holds_its_lock = retired.session.node == self.session.node
@@ -250,7 +250,7 @@ impl Inner {
         fail_point!("recover.sealed");
         tracing::info!(%session, from = %log.from, end = %log.end, "sealed the WAL of a retired session");
 
-        let mut groups = headwater_store::recover::replay(store, &SealedLog { from, ..log });
+        let mut groups = headwater_node_store::recover::replay(store, &SealedLog { from, ..log });
         while let Some(group) = groups.try_next().await? {
             if let Replayed::Damaged { object, reason, .. } = &group {
                 if self.barrier().await.is_ok() && self.is_recovered(session) {

@@ -1,8 +1,8 @@
 //! Decides from a metadata view what a node must do to serve a stream. Pure; `acquire` executes the steps.
 
-use headwater_metadata::decision::Trigger;
-use headwater_metadata::version::V16;
-use headwater_metadata::{
+use headwater_node_metadata::decision::Trigger;
+use headwater_node_metadata::version::V16;
+use headwater_node_metadata::{
     Digest, Effective, Node, NodeId, Ownership, Position, Session, Stream, StreamEpoch, StreamId, View,
 };
 
@@ -72,7 +72,7 @@ pub fn has_to_be_placed(view: &View, effective: Effective, here: NodeId) -> bool
         Effective::Unplaced => true,
         Effective::Released(_) if view.is_enforced() => {
             // Planted bug: see tests/simulation/workloads/planted.rs.
-            headwater_env::fail_point_blocking!("bug.revive_unchecked", {
+            headwater_node_env::fail_point_blocking!("bug.revive_unchecked", {
                 return false;
             });
             true

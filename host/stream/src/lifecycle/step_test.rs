@@ -1,7 +1,7 @@
 //! Tests of the next step for each ownership state.
 
 use super::*;
-use headwater_metadata::*;
+use headwater_node_metadata::*;
 use std::collections::BTreeMap;
 
 /// A state with nodes 1, 2 and 3 at epoch 100, and one stream.
@@ -207,7 +207,7 @@ fn next_step_for_each_ownership_state() {
             |f| {
                 f.open(1);
                 f.release(1);
-                f.activate(headwater_policy::builtin().1);
+                f.activate(headwater_node_policy::builtin().1);
             },
             [Step::Place, Step::Place],
         ),

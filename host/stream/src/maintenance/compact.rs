@@ -8,10 +8,10 @@ use super::Maintenance;
 use super::rewrite::{BatchCapacity, Contents};
 use crate::open::{OpenStream, Phase};
 use futures_util::stream::{self, StreamExt};
-use headwater_env::{add, count};
-use headwater_metadata::version::V15;
-use headwater_metadata::{Command, Piece, Run, StreamId};
-use headwater_store::object::{Object, ReadError, Times, Writer};
+use headwater_node_env::{add, count};
+use headwater_node_metadata::version::V15;
+use headwater_node_metadata::{Command, Piece, Run, StreamId};
+use headwater_node_store::object::{Object, ReadError, Times, Writer};
 use std::sync::Arc;
 
 /// Concurrent uploads at cluster version 14, where each merge needs its own object.

@@ -1,8 +1,8 @@
 //! Compares an object's index with a view, to tell whether it holds deleted data. Pure.
 
-use headwater_metadata::erasure::Remnant;
-use headwater_metadata::{ObjectKey, Piece, Run, Stream, StreamId, View};
-use headwater_store::object::{Entry, Index};
+use headwater_node_metadata::erasure::Remnant;
+use headwater_node_metadata::{ObjectKey, Piece, Run, Stream, StreamId, View};
+use headwater_node_store::object::{Entry, Index};
 use std::collections::BTreeMap;
 
 /// The body of a create has this id in the index, because the stream has none yet. It is alone in its object.

@@ -4,8 +4,8 @@
 
 use super::deleted::BODY;
 use crate::age::stores_times;
-use headwater_metadata::{ObjectKey, Piece, Position, Run, Stream, StreamEpoch, StreamId, View};
-use headwater_store::object::{Entry, Index, Times};
+use headwater_node_metadata::{ObjectKey, Piece, Position, Run, Stream, StreamEpoch, StreamId, View};
+use headwater_node_store::object::{Entry, Index, Times};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A run or checkpoint that a stream still references.

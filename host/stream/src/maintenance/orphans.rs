@@ -6,9 +6,9 @@
 //! session has ended.
 
 use super::Maintenance;
-use headwater_env::add;
-use headwater_metadata::{Command, ObjectKey};
-use headwater_store::collect;
+use headwater_node_env::add;
+use headwater_node_metadata::{Command, ObjectKey};
+use headwater_node_store::collect;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -5,7 +5,7 @@
 
 use super::tiers::{MIN_RUNS, merge_sets};
 use crate::age::MergeWindows;
-use headwater_metadata::{Position, Run, Runs, State, Stream};
+use headwater_node_metadata::{Position, Run, Runs, State, Stream};
 
 /// Enough for the runs that wait in all size classes.
 const RECENT_RUNS: usize = 4 * MIN_RUNS;
@@ -134,8 +134,8 @@ impl Page {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_metadata::testing::{Cluster, session};
-    use headwater_metadata::*;
+    use headwater_node_metadata::testing::{Cluster, session};
+    use headwater_node_metadata::*;
 
     const OWNER: Session = Session { node: NodeId(1), epoch: Epoch(10) };
     const DAY: u64 = 86_400;

@@ -12,10 +12,10 @@ use super::surplus;
 use crate::Streams;
 use crate::api::StreamError;
 use futures_util::stream::{self, StreamExt};
-use headwater_env::add;
-use headwater_metadata::version::V17;
-use headwater_metadata::{Command, Moved, ObjectKey, Piece, Position, Run, StreamId, StreamRun, View};
-use headwater_store::object::{Index, ReadError, Writer, read_full_index, read_times};
+use headwater_node_env::add;
+use headwater_node_metadata::version::V17;
+use headwater_node_metadata::{Command, Moved, ObjectKey, Piece, Position, Run, StreamId, StreamRun, View};
+use headwater_node_store::object::{Index, ReadError, Writer, read_full_index, read_times};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 

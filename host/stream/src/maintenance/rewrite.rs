@@ -6,9 +6,9 @@ use crate::api::StreamError;
 use crate::write::commit::{MAX_RUNS, OBJECT_BYTES};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
-use headwater_metadata::{Command, Piece, Position, Run, StreamId};
-use headwater_store::MemoryBudget;
-use headwater_store::object::{self, Object, ReadError, Times};
+use headwater_node_metadata::{Command, Piece, Position, Run, StreamId};
+use headwater_node_store::MemoryBudget;
+use headwater_node_store::object::{self, Object, ReadError, Times};
 
 /// Maximum pieces that a batch reads, which bounds the time to apply its command.
 pub const MAX_INPUTS: usize = 20_000;

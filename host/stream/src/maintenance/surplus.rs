@@ -3,7 +3,7 @@
 //! The usage of a source counts its runs whole, so relocation cuts them to their readable parts.
 
 use super::live::{LivePiece, live_piece};
-use headwater_metadata::{Piece, Position, Run, Stream, StreamId, View};
+use headwater_node_metadata::{Piece, Position, Run, Stream, StreamId, View};
 
 /// A search ends once it has visited this many sources and forks.
 pub(crate) const MAX_VISITS: usize = if cfg!(test) { 20 } else { 20_000 };

@@ -7,8 +7,8 @@
 
 use super::Maintenance;
 use crate::api::StreamError;
-use headwater_env::{add, count};
-use headwater_metadata::{Command, Outcome, Rejection};
+use headwater_node_env::{add, count};
+use headwater_node_metadata::{Command, Outcome, Rejection};
 use tokio::task::JoinSet;
 
 /// Deletes per batch: half a metadata log entry.

@@ -2,7 +2,7 @@
 //!
 //! Compaction is size-tiered, so each byte is rewritten only a few times.
 
-use headwater_metadata::Run;
+use headwater_node_metadata::Run;
 use std::ops::Range;
 
 /// Minimum number of runs to merge.
@@ -97,7 +97,7 @@ fn should_merge(runs: &[Run], bytes: u64, min_runs: usize) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_metadata::{Epoch, NodeId, ObjectKey, Position, Session};
+    use headwater_node_metadata::{Epoch, NodeId, ObjectKey, Position, Session};
 
     fn runs(lens: &[u64]) -> Vec<Run> {
         let session = Session { node: NodeId(1), epoch: Epoch(1) };

@@ -8,8 +8,10 @@ use crate::Streams;
 use crate::api::StreamError;
 use crate::lifecycle::acquire::store_error;
 use crate::read::{AttemptError, Location, chain};
-use headwater_env::{BoxFuture, count};
-use headwater_metadata::{Command, Outcome, Position, Rejection, Stream, StreamId, View, canonical_name};
+use headwater_node_env::{BoxFuture, count};
+use headwater_node_metadata::{
+    Command, Outcome, Position, Rejection, Stream, StreamId, View, canonical_name,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::JoinSet;

@@ -2,7 +2,7 @@
 //!
 //! A source's bytes are immutable, and it retains whatever its forks need, even after deletion.
 
-use headwater_metadata::{Position, Run, Stream, View};
+use headwater_node_metadata::{Position, Run, Stream, View};
 
 /// Part of one run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

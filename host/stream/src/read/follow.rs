@@ -9,8 +9,8 @@ use crate::lifecycle::expiry::is_renewed_by_reads;
 use crate::open::{Ended, OpenStream, Phase};
 use crate::read::{AttemptError, MAX_RETRIES, retries_exhausted};
 use crate::usage::LiveReader;
-use headwater_env::{boxed, count};
-use headwater_metadata::{Ownership, Position, StreamId};
+use headwater_node_env::{boxed, count};
+use headwater_node_metadata::{Ownership, Position, StreamId};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -7,9 +7,9 @@
 use crate::Inner;
 use crate::api::StreamError;
 use crate::open::{OpenStream, Phase};
-use headwater_env::count;
-use headwater_metadata::{Ownership, SessionState};
-use headwater_store::WalError;
+use headwater_node_env::count;
+use headwater_node_metadata::{Ownership, SessionState};
+use headwater_node_store::WalError;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 

@@ -10,8 +10,8 @@ use crate::read::AttemptError;
 use crate::read::chain;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use headwater_env::count;
-use headwater_metadata::{Position, StreamId};
+use headwater_node_env::count;
+use headwater_node_metadata::{Position, StreamId};
 use std::sync::Arc;
 
 /// Reads longer than this are streamed in chunks of this size.

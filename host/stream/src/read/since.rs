@@ -6,9 +6,9 @@ use crate::api::StreamError;
 use crate::lifecycle::acquire::store_error;
 use crate::{Inner, Streams, seconds};
 use futures_util::stream::{self, StreamExt};
-use headwater_env::BoxFuture;
-use headwater_metadata::{Position, Run, Stream, StreamId, View};
-use headwater_store::object::Times;
+use headwater_node_env::BoxFuture;
+use headwater_node_metadata::{Position, Run, Stream, StreamId, View};
+use headwater_node_store::object::Times;
 use std::sync::Arc;
 
 /// Objects whose indexes are read at once. The result is nearly always in the first two.

@@ -3,7 +3,7 @@
 use super::super::*;
 use super::fake::*;
 use super::pause;
-use headwater_metadata::*;
+use headwater_node_metadata::*;
 
 fn set_age(process: &Process, stream: StreamId, age: u64) {
     let retention = Retention { age: Some(age), bytes: None };

@@ -2,8 +2,8 @@
 
 use super::super::*;
 use super::fake::*;
-use headwater_metadata::*;
-use headwater_store::layout;
+use headwater_node_metadata::*;
+use headwater_node_store::layout;
 use object_store::path::Path;
 use std::sync::atomic::Ordering;
 

@@ -4,8 +4,8 @@ use super::super::*;
 use super::fake::*;
 use super::{pause, until};
 use futures_util::future::join_all;
-use headwater_metadata::*;
-use headwater_store::layout;
+use headwater_node_metadata::*;
+use headwater_node_store::layout;
 
 const PASS: Duration = Duration::from_secs(30);
 

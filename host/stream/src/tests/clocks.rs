@@ -2,7 +2,7 @@
 
 use super::super::*;
 use super::fake::*;
-use headwater_metadata::*;
+use headwater_node_metadata::*;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 const HOUR_MS: i64 = 3_600_000;

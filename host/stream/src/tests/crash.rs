@@ -2,7 +2,7 @@
 
 use super::super::*;
 use super::fake::*;
-use headwater_metadata::*;
+use headwater_node_metadata::*;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 

@@ -5,12 +5,12 @@ use crate::Deleter;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, StreamExt};
-use headwater_env::BoxFuture;
-use headwater_env::sim::{Offsets, World};
-use headwater_metadata::*;
+use headwater_node_env::BoxFuture;
+use headwater_node_env::sim::{Offsets, World};
+use headwater_node_metadata::*;
 pub use headwater_node_protocol::limits::READ;
-use headwater_raft::{NoQuorum, NotArchived, ProposeError, Unavailable};
-use headwater_store::{Kind, Store, layout};
+use headwater_node_raft::{NoQuorum, NotArchived, ProposeError, Unavailable};
+use headwater_node_store::{Kind, Store, layout};
 use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::{
@@ -30,7 +30,7 @@ pub struct Cluster {
     views: watch::Sender<u64>,
     objects: Arc<InMemory>,
     /// The budget of processes that start from now on.
-    pub memory: Mutex<headwater_store::MemoryBudget>,
+    pub memory: Mutex<headwater_node_store::MemoryBudget>,
 }
 
 /// One process: its session and its streams.

@@ -4,7 +4,7 @@ use super::super::*;
 use super::fake::*;
 use bytes::Bytes;
 use futures_util::StreamExt;
-use headwater_metadata::*;
+use headwater_node_metadata::*;
 use headwater_node_protocol::limits::MAX_FORK_CHAIN;
 
 fn past(name: &str, source: &str, at: ReadFrom, past: u64) -> Create {

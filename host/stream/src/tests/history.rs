@@ -3,8 +3,8 @@
 use super::super::*;
 use super::fake::*;
 use super::{is_long, pause};
-use headwater_env::sim::World;
-use headwater_metadata::*;
+use headwater_node_env::sim::World;
+use headwater_node_metadata::*;
 use headwater_node_protocol::json::{self, EmptyArray};
 use headwater_node_protocol::limits::{MAX_BODY, MAX_TAIL};
 

@@ -4,9 +4,9 @@ use super::super::*;
 use super::fake::*;
 use bytes::Bytes;
 use futures_util::StreamExt;
-use headwater_metadata::decision::PlacementCause;
-use headwater_metadata::*;
-use headwater_store::{layout, object};
+use headwater_node_metadata::decision::PlacementCause;
+use headwater_node_metadata::*;
+use headwater_node_store::{layout, object};
 use std::sync::atomic::Ordering;
 
 fn one() -> (Arc<Cluster>, Process) {

@@ -4,9 +4,9 @@ use super::super::*;
 use super::fake::*;
 use super::{pause, until};
 use futures_util::TryStreamExt;
-use headwater_metadata::*;
-use headwater_store::cache::Reservation;
-use headwater_store::layout;
+use headwater_node_metadata::*;
+use headwater_node_store::cache::Reservation;
+use headwater_node_store::layout;
 use std::sync::atomic::Ordering;
 
 async fn commit(cluster: &Cluster, p: &Process, id: StreamId, end: Position) {

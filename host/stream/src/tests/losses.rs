@@ -4,8 +4,8 @@ use super::super::*;
 use super::fake::*;
 use super::long_reads::{commit_letters, start};
 use super::{pause, until};
-use headwater_metadata::*;
-use headwater_store::layout;
+use headwater_node_metadata::*;
+use headwater_node_store::layout;
 use object_store::{ObjectStore, ObjectStoreExt};
 use std::sync::atomic::Ordering;
 
@@ -93,10 +93,10 @@ async fn data_that_moves_while_its_loss_is_confirmed_is_not_damage() {
     let (cluster, p, id) = start().await;
     let path = layout::data(commit_letters(&cluster, &p, id, "a").await[0]);
     let stream = cluster.view().stream(id).unwrap().clone();
-    let mut writer = headwater_store::object::Writer::new(0);
+    let mut writer = headwater_node_store::object::Writer::new(0);
     writer.add(id, stream.epoch, Position(0), ["a".into()], None, false);
     let copy = writer.finish(p.streams.keys());
-    headwater_store::object::put(&p.streams.inner.stores.main, &copy).await.unwrap();
+    headwater_node_store::object::put(&p.streams.inner.stores.main, &copy).await.unwrap();
     cluster.lose(&path).await;
     let from = *stream.runs.last().unwrap();
     let to = Piece::Run(Run { written: from.written, ..copy.runs[0].run.unwrap() });

@@ -2,9 +2,9 @@
 
 use super::super::*;
 use super::fake::*;
-use headwater_metadata::decision::PlacementCause;
-use headwater_metadata::*;
-use headwater_store::{Record, layout, object};
+use headwater_node_metadata::decision::PlacementCause;
+use headwater_node_metadata::*;
+use headwater_node_store::{Record, layout, object};
 
 /// The WAL objects of session 1@100, in order.
 async fn log_of_the_first(cluster: &Cluster) -> Vec<String> {

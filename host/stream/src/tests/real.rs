@@ -2,13 +2,13 @@
 
 use super::super::*;
 use super::fake::{READ, bytes_of, create, text};
-use headwater_env::BoxFuture;
-use headwater_env::sim::World;
-use headwater_metadata::decision::{PlaceRequest, Verdict};
-use headwater_metadata::*;
+use headwater_node_env::BoxFuture;
+use headwater_node_env::sim::World;
+use headwater_node_metadata::decision::{PlaceRequest, Verdict};
+use headwater_node_metadata::*;
+use headwater_node_raft::{Callbacks, DataDir, Metadata};
+use headwater_node_store::{Kind, Store};
 use headwater_node_transport::{self as transport, Transport};
-use headwater_raft::{Callbacks, DataDir, Metadata};
-use headwater_store::{Kind, Store};
 use object_store::memory::InMemory;
 use parking_lot::Mutex;
 use std::path::Path;
@@ -19,7 +19,7 @@ impl Placement for Builtin {
     fn decide(&self, _: &PlaceRequest<'_>) -> Verdict {
         Verdict::NoPreference("".into())
     }
-    headwater_metadata::plain_placement!();
+    headwater_node_metadata::plain_placement!();
     fn engine(&self) -> Digest {
         Digest([1; 32])
     }
@@ -46,7 +46,7 @@ async fn start(world: &World, objects: &Arc<InMemory>) -> Node {
     let mut dir = DataDir::open(&env, Path::new("/data"), NodeId(1)).expect("the data directory");
     dir.found().expect("its cluster");
     let lock = dir.lock();
-    let mut raft = headwater_raft::Settings::new("0.0.0.0:4637".parse().expect("an address"));
+    let mut raft = headwater_node_raft::Settings::new("0.0.0.0:4637".parse().expect("an address"));
     raft.has_archive = false;
     let identity = dir.begin_process(epoch).expect("its identity");
     let transport = Transport::new(env.clone(), identity, transport::Settings::default());
@@ -68,7 +68,7 @@ async fn start(world: &World, objects: &Arc<InMemory>) -> Node {
     };
     let register = Register { session, nonce, continues: None, info };
     while let Err(error) = metadata.register(register.clone()).await {
-        assert!(matches!(error, headwater_raft::RegisterError::Unavailable(_)), "{error}");
+        assert!(matches!(error, headwater_node_raft::RegisterError::Unavailable(_)), "{error}");
     }
 
     let store = Store::from_object_store(objects.clone(), Kind::Memory, env.clone());

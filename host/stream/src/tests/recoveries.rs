@@ -4,7 +4,7 @@ use super::super::*;
 use super::fake::*;
 use super::until;
 use futures_util::future::join_all;
-use headwater_store::{MemoryBudget, layout};
+use headwater_node_store::{MemoryBudget, layout};
 use std::sync::atomic::Ordering::SeqCst;
 
 fn produced(seq: u64, body: &str) -> Append {

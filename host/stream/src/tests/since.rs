@@ -3,8 +3,8 @@
 use super::super::*;
 use super::fake::*;
 use super::pause;
-use headwater_metadata::*;
-use headwater_store::layout;
+use headwater_node_metadata::*;
+use headwater_node_store::layout;
 
 /// Appends `count` single bytes, 400 ms apart, and returns their times.
 async fn write(cluster: &Cluster, process: &Process, id: StreamId, count: u64) -> Vec<u64> {

@@ -3,8 +3,8 @@
 use super::super::*;
 use super::fake::*;
 use crate::maintenance::surplus::MAX_VISITS;
-use headwater_metadata::*;
-use headwater_store::layout;
+use headwater_node_metadata::*;
+use headwater_node_store::layout;
 
 const TEXT: &str = "abcdefghijklmnopqrstuvwxyz";
 

@@ -2,7 +2,7 @@
 
 use super::super::*;
 use super::fake::*;
-use headwater_metadata::*;
+use headwater_node_metadata::*;
 
 #[tokio::test(start_paused = true)]
 async fn fork_reads_data_trimmed_from_its_source() {

@@ -7,7 +7,7 @@ pub use flow::{Counts, Flow, Interval, Meter, TRAFFIC_WINDOW};
 pub use table::{CountedReader, FlowKey, Table};
 
 use crate::Streams;
-use headwater_metadata::{NodeId, StreamId};
+use headwater_node_metadata::{NodeId, StreamId};
 
 /// Entries in the [`Table`] of a node. Its hash maps are then full at 7/8 of a power of two.
 pub const TABLE_CAPACITY: usize = 7 << 14;

@@ -2,7 +2,7 @@
 //! to other nodes, and the fading rates of streams that were released.
 
 use super::flow::{Counts, Flow, Interval};
-use headwater_metadata::{NodeId, StreamId};
+use headwater_node_metadata::{NodeId, StreamId};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;

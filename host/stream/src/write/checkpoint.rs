@@ -5,7 +5,7 @@
 
 use crate::api::Producer;
 use bytes::Bytes;
-use headwater_metadata::CloseReason;
+use headwater_node_metadata::CloseReason;
 use headwater_node_protocol::limits::{MAX_PRODUCER_IDS, MAX_PRODUCERS, MAX_TOKEN, PRODUCER_SILENCE};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;

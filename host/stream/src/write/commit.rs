@@ -11,13 +11,13 @@ use crate::open::{Ended, OpenStream, UncommittedRun};
 use crate::write::layers::{Layers, NewLayer};
 use crate::{Inner, Now, seconds};
 use futures_util::future::try_join_all;
-use headwater_env::{add, count, fail_point, invariant};
-use headwater_metadata::version::V18;
-use headwater_metadata::{
+use headwater_node_env::{add, count, fail_point, invariant};
+use headwater_node_metadata::version::V18;
+use headwater_node_metadata::{
     Answer, CloseReasons, Command, Outcome, Ownership, Position, StreamEpoch, StreamId, StreamRun, WalSeq,
 };
-use headwater_store::Kind;
-use headwater_store::object::{self, Object, Writer};
+use headwater_node_store::Kind;
+use headwater_node_store::object::{self, Object, Writer};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -149,7 +149,7 @@ impl Inner {
             #[allow(unused_mut, reason = "only the fail point changes it")]
             let mut checkpoint = part.writers.as_ref().map(|writers| layers().next(writers));
             // Planted bug: see tests/simulation/workloads/planted.rs.
-            headwater_env::fail_point_blocking!("bug.drop_producers", {
+            headwater_node_env::fail_point_blocking!("bug.drop_producers", {
                 if self.log.view().stream(stream.id).is_some_and(|it| it.transfer.is_some()) {
                     checkpoint = Some(Layers::default().next(&crate::checkpoint::Writers::default()));
                 }

@@ -5,7 +5,7 @@
 
 use crate::Inner;
 use crate::api::StreamError;
-use headwater_store::Kind;
+use headwater_node_store::Kind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;

@@ -9,7 +9,7 @@
 use crate::api::{Append, Appended, Producer, StreamError};
 use crate::write::checkpoint::{KnownProducer, ProducerState, RecordMeta, Writers};
 use bytes::Bytes;
-use headwater_metadata::Position;
+use headwater_node_metadata::Position;
 use headwater_node_protocol::media::same_type;
 use std::sync::Arc;
 

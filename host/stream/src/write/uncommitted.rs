@@ -4,7 +4,7 @@
 //! fails, recovery commits the records.
 
 use crate::open::OpenStream;
-use headwater_metadata::{Interest, Position, StreamId, View};
+use headwater_node_metadata::{Interest, Position, StreamId, View};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;

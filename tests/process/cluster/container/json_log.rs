@@ -2,8 +2,8 @@
 
 use super::{Container, expect_text};
 use anyhow::{Context, Result, ensure};
-use headwater_env::Env;
 use headwater_harness::run;
+use headwater_node_env::Env;
 use serde_json::Value;
 use std::fs;
 

@@ -6,7 +6,7 @@ use crate::harness::sleep_ms;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use headwater_store::Server;
+use headwater_node_store::Server;
 use object_store::path::Path;
 use object_store::{
     CopyOptions, Error, GetOptions, GetResult, GetResultPayload, ListResult, MultipartUpload, ObjectMeta,
@@ -71,7 +71,7 @@ impl Connection {
         let pin = self.pin;
         let checked = move |state: &mut State| {
             if pin.is_some_and(|pin| pin != state.server()) {
-                return Err(headwater_store::server_changed());
+                return Err(headwater_node_store::server_changed());
             }
             statement(state)
         };
@@ -131,7 +131,7 @@ fn meta(location: Path, contents: &Bytes) -> ObjectMeta {
 }
 
 #[async_trait]
-impl headwater_store::Database for Connection {
+impl headwater_node_store::Database for Connection {
     fn objects(&self, pin: Option<Server>) -> Arc<dyn ObjectStore> {
         Arc::new(Connection { pin, ..self.clone() })
     }

@@ -5,7 +5,7 @@ use crate::harness::issuer::{ISSUER_FLAGS, encode, jwt, key_set};
 use crate::harness::{Cluster, NODES, machine, sleep_ms};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
-use headwater_env::sim::Offsets;
+use headwater_node_env::sim::Offsets;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@ use super::{APP_TOKEN, OWNER};
 use crate::harness::{Cluster, NODES, Wal, machine, sleep_ms};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Result, ensure};
-use headwater_env::sim::Offsets;
+use headwater_node_env::sim::Offsets;
 
 const DAY_MS: i64 = 24 * 3_600_000;
 

@@ -6,7 +6,7 @@ use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use futures_util::future::try_join_all;
 use headwater_harness::raw::request;
-use headwater_store::testing::{Fault, Op};
+use headwater_node_store::testing::{Fault, Op};
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::Instant;

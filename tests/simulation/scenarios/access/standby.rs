@@ -56,7 +56,7 @@ fn it_serves_with_the_credentials_that_both_have() {
         let records = cluster.stored("starts/").await;
         ensure!(records.len() == 3);
         for token in [OLD, NEW, OLD_ADMIN, NEW_ADMIN, READ] {
-            let unsalted = headwater_metadata::sha256(token.as_bytes()).to_string();
+            let unsalted = headwater_node_metadata::sha256(token.as_bytes()).to_string();
             for record in records.values() {
                 let text = String::from_utf8_lossy(record);
                 ensure!(!text.contains(token) && !text.contains(&unsalted), "{text}");

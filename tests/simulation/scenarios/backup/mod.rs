@@ -11,10 +11,10 @@ mod verification;
 use crate::harness::{Cluster, Response, Wal, admin_url, run, until};
 use anyhow::{Result, ensure};
 use headwater_harness::{Admin, eventually};
-use headwater_node_recovery::backup::{self, Summary};
-use headwater_node_recovery::verify::{Report, verify};
-use headwater_store::Store;
-use headwater_store::testing::{Fault, Faults, Gate, Op};
+use headwater_node_restore::backup::{self, Summary};
+use headwater_node_restore::verify::{Report, verify};
+use headwater_node_store::Store;
+use headwater_node_store::testing::{Fault, Faults, Gate, Op};
 use http::Method;
 use std::time::Duration;
 
@@ -153,7 +153,7 @@ async fn send(
 async fn create_with(cluster: &Cluster, path: &str, body: &str) -> String {
     send(cluster, Method::PUT, path, &[], body).await;
     let run = *cluster.parts(1).metadata.view().stream_by_name(path).unwrap().runs.last().unwrap();
-    headwater_store::layout::data(run.object).to_string()
+    headwater_node_store::layout::data(run.object).to_string()
 }
 
 async fn delete(cluster: &Cluster, path: &str) {

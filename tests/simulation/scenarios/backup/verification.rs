@@ -142,7 +142,7 @@ fn damaged_or_newer_metadata_is_an_error_that_names_the_object() {
         remove(&copy, &state).await;
         assert_fails(check(&copy).await, &format!("{state} is missing"));
 
-        let entry = headwater_store::layout::backup_entry(2);
+        let entry = headwater_node_store::layout::backup_entry(2);
         copy.objects.put(&entry, r#"{"version":2}"#.into()).await.unwrap();
         assert_fails(check(&copy).await, &format!("{entry} has unsupported format version 2"));
     });

@@ -5,7 +5,7 @@ use crate::harness::{Cluster, Wal, until, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
-use headwater_metadata::{
+use headwater_node_metadata::{
     Batch, Command, CreateStream, Entry, Expiry, NodeId, Outcome, Position, Retention, State, StreamEpoch,
 };
 
@@ -65,7 +65,7 @@ fn commands_and_shipped_policies_read_few_pages() {
         ] {
             expect_few_reads(cluster, &mut state, command)?;
         }
-        for policy in headwater_policy::shipped::names() {
+        for policy in headwater_node_policy::shipped::names() {
             let config =
                 if policy == "rules" { "[[place]]\nprefix = '/rooms/'\ntogether = true" } else { "" };
             activate(cluster, policy, config).await?;

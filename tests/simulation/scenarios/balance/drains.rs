@@ -5,7 +5,7 @@ use crate::harness::{Cluster, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::{eventually, scale};
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use tokio::task::JoinSet;

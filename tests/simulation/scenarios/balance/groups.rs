@@ -6,7 +6,7 @@ use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use futures_util::future::try_join_all;
 use headwater_harness::eventually;
-use headwater_metadata::{Command, NodeId};
+use headwater_node_metadata::{Command, NodeId};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

@@ -19,8 +19,8 @@ use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
 use headwater_harness::eventually;
 use headwater_harness::streams::prebuilt;
-use headwater_metadata::decision::{Config, Settings};
-use headwater_metadata::{Command, Needs, NodeId, Outcome};
+use headwater_node_metadata::decision::{Config, Settings};
+use headwater_node_metadata::{Command, Needs, NodeId, Outcome};
 use serde_json::{Value, json};
 
 const GPU_RULE: &str = "[[place]]\nprefix = '/gpu/'\nrequire = { kind = 'gpu' }";
@@ -28,7 +28,7 @@ const GPU_RULE: &str = "[[place]]\nprefix = '/gpu/'\nrequire = { kind = 'gpu' }"
 /// Activates a prebuilt policy and waits until all nodes have compiled it.
 async fn activate(cluster: &Cluster, name: &str, config: &str) -> Result<()> {
     let component = prebuilt(name)?;
-    let policy = headwater_policy::digest_of(&component);
+    let policy = headwater_node_policy::digest_of(&component);
     let needs = Needs { labels: name == "rules", load: matches!(name, "least-loaded" | "pack") };
     let can_refuse = matches!(name, "rules" | "probe");
     let settings = Settings { config: Config::new(config), can_refuse, ..Settings::default() };

@@ -5,7 +5,7 @@ use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use headwater_harness::load::Shape;
 use headwater_harness::{eventually, scale};
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
 use serde_json::{Value, json};
 use std::time::Duration;
 

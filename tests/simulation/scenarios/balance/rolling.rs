@@ -7,7 +7,7 @@ use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::load::{Load, Shape};
 use headwater_harness::scale;
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use crate::harness::{Cluster, NODES, Reader, machine, next, sleep_ms};
 use crate::scenarios::scenario;
 use anyhow::Result;
 use futures_util::future::try_join_all;
-use headwater_env::sim::Offsets;
+use headwater_node_env::sim::Offsets;
 use std::time::Duration;
 
 const HOUR_MS: i64 = 3_600_000;

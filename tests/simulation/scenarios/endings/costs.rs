@@ -6,7 +6,7 @@ use crate::harness::{Cluster, Wal, sleep_ms};
 use crate::scenarios::scenario_on;
 use anyhow::{Result, ensure};
 use futures_util::future::try_join_all;
-use headwater_store::testing::Op;
+use headwater_node_store::testing::Op;
 
 fn log_index(cluster: &Cluster) -> u64 {
     cluster.parts(1).metadata.view().index()

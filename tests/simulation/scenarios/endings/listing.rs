@@ -4,7 +4,7 @@ use super::{REASON, close, close_in_every_way, open, put};
 use crate::harness::{Cluster, Wal, sleep_ms, url};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result, ensure};
-use headwater_store::testing::{Fault, Gate, Op};
+use headwater_node_store::testing::{Fault, Gate, Op};
 use serde_json::{Value, json};
 use std::time::Duration;
 

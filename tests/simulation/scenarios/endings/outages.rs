@@ -8,7 +8,7 @@ use crate::harness::{BINARY, Cluster, NODES, NodeFault, Reader, Wal, next, retry
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result};
 use futures_util::future::try_join_all;
-use headwater_store::testing::{Fault, Op};
+use headwater_node_store::testing::{Fault, Op};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 

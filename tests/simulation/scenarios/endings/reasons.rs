@@ -6,11 +6,11 @@ use super::{
 use crate::harness::{CLIENT_PORT, Cluster, Reader, retry, sleep_ms, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
-use headwater_env::Connection;
 use headwater_harness::Response;
 use headwater_harness::sse::Events;
+use headwater_node_env::Connection;
 use headwater_node_server::config::Routing;
-use headwater_store::testing::{Fault, Op};
+use headwater_node_store::testing::{Fault, Op};
 use serde_json::Value;
 
 const OWNER: u64 = 1;

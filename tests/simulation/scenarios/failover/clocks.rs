@@ -3,10 +3,10 @@
 use crate::harness::{Cluster, NODES, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
-use headwater_env::sim::Offsets;
 use headwater_harness::history::{Entry, Event, Outcome};
 use headwater_harness::load::{Load, Shape};
 use headwater_harness::{eventually, scale};
+use headwater_node_env::sim::Offsets;
 use std::time::Duration;
 
 /// Splits the acknowledged appends sent after `since` into those that `node` acknowledged and the rest.

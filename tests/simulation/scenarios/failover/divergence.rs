@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use headwater_harness::load::Shape;
 use headwater_harness::wait::WAIT_TIMEOUT;
 use headwater_harness::{Client, eventually};
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
 use std::time::Duration;
 use tokio::time::timeout;
 

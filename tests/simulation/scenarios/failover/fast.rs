@@ -4,7 +4,7 @@ use crate::harness::{FORWARD, NODES, NodeFault, StoreLink, Wal, machine, next, s
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::ensure;
 use futures_util::future::join_all;
-use headwater_env::sim::Firewall;
+use headwater_node_env::sim::Firewall;
 use http::Method;
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -4,10 +4,10 @@ use crate::harness::{Cluster, FORWARD, NODES, NodeFault, Wal, machine, next, sle
 use crate::scenarios::scenario_on;
 use anyhow::{Result, ensure};
 use futures_util::future::join_all;
-use headwater_env::sim::Firewall;
 use headwater_harness::eventually;
-use headwater_metadata::NodeId;
-use headwater_metadata::health::{Evidence, Health};
+use headwater_node_env::sim::Firewall;
+use headwater_node_metadata::NodeId;
+use headwater_node_metadata::health::{Evidence, Health};
 use http::Method;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};

@@ -1,9 +1,9 @@
 //! Stream ownership in a cluster of three: redirects, restarts, eviction and takeover.
 
 use crate::harness::{Cluster, run, sleep_ms, until};
-use headwater_env::sim::Offsets;
-use headwater_metadata::{Command, Digest, NodeId, Outcome};
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
+use headwater_node_env::sim::Offsets;
+use headwater_node_metadata::{Command, Digest, NodeId, Outcome};
 use http::{Method, StatusCode};
 use http_body_util::{BodyExt, Full};
 use std::time::Duration;
@@ -256,7 +256,8 @@ fn only_orphans_of_an_ended_session_are_deleted() {
             .await;
         // An upload that completed after the recovery's listing.
         let number = u64::MAX;
-        let left = headwater_store::layout::data(headwater_metadata::ObjectKey { session: old, number });
+        let left =
+            headwater_node_store::layout::data(headwater_node_metadata::ObjectKey { session: old, number });
         cluster.objects.put(&left, "late".into()).await.unwrap();
         for _ in 0..600 {
             if cluster.objects.head(&left).await.is_err() {

@@ -2,7 +2,7 @@
 //! is visible.
 
 use crate::harness::{Cluster, run, until};
-use headwater_metadata::{
+use headwater_node_metadata::{
     Answer, Command, NodeId, ObjectKey, Outcome, Position, Rejection, Run, Session, StreamRun, WalSeq,
 };
 

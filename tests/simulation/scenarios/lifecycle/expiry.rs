@@ -4,9 +4,9 @@ use crate::harness::{BINARY, Cluster, NODES, is_retryable, next, retry, sleep_ms
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::future::try_join_all;
-use headwater_env::sim::Offsets;
 use headwater_harness::wait::WAIT_TIMEOUT;
 use headwater_harness::{Client, Response, eventually, scale};
+use headwater_node_env::sim::Offsets;
 use std::time::Duration;
 use tokio::time::Instant;
 

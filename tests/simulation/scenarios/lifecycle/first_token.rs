@@ -3,7 +3,7 @@
 use crate::harness::{BINARY, Cluster, NODES, Wal, next, retry, sleep_ms, url};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result, ensure};
-use headwater_metadata::StreamEpoch;
+use headwater_node_metadata::StreamEpoch;
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@ use crate::harness::{BINARY, Cluster, NODES, machine, next, retry, sleep_ms, url
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::{Client, Response, eventually};
-use headwater_metadata::Position;
+use headwater_node_metadata::Position;
 use headwater_node_protocol::offset::{self, Lineage};
 use serde_json::{Value, json};
 use tokio::time::Instant;

@@ -3,9 +3,9 @@
 use crate::harness::{BINARY, Cluster, sleep_ms, until, url};
 use crate::scenarios::scenario;
 use anyhow::ensure;
-use headwater_metadata::{NodeId, ObjectKey, Session};
-use headwater_node_api::Exit;
-use headwater_store::layout;
+use headwater_node_admin_api::Exit;
+use headwater_node_metadata::{NodeId, ObjectKey, Session};
+use headwater_node_store::layout;
 use object_store::ObjectStoreExt;
 
 fn session_of(cluster: &Cluster, node: u64) -> Session {

@@ -3,8 +3,8 @@
 use crate::harness::{Cluster, machine, sleep_ms};
 use crate::scenarios::scenario;
 use anyhow::ensure;
-use headwater_metadata::NodeId;
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
+use headwater_node_metadata::NodeId;
 use http::Method;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -4,8 +4,8 @@ use crate::harness::{Cluster, NODES, Response, machine, next, sleep_ms, until};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use headwater_harness::load::Shape;
-use headwater_metadata::NodeId;
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
+use headwater_node_metadata::NodeId;
 use http::Method;
 use std::time::Duration;
 
@@ -159,7 +159,7 @@ fn a_removed_node_votes_until_the_others_have_a_quorum() {
         // As if the voter had died after the admin API's check.
         cluster.kill(dead);
         sleep_ms(2_000).await;
-        let command = headwater_metadata::Command::RemoveNode { node: NodeId(target) };
+        let command = headwater_node_metadata::Command::RemoveNode { node: NodeId(target) };
         cluster.parts(leader).metadata.propose(command).await?;
         expect(&post(cluster, leader, target, "remove").await, 503, "still a Raft member")?;
         cluster.create(leader, "/quorum").await;

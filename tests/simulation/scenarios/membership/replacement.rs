@@ -3,8 +3,8 @@
 use crate::harness::{Cluster, Wal, client_url, machine, sleep_ms, until};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Result, ensure};
-use headwater_env::sim::Offsets;
 use headwater_harness::load::{Load, Shape};
+use headwater_node_env::sim::Offsets;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;

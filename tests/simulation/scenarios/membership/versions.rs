@@ -4,9 +4,9 @@ use crate::harness::{Cluster, NODES, next, run, until};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use headwater_harness::load::{Load, Shape};
-use headwater_metadata::NodeId;
-use headwater_metadata::version::{LATEST, V14};
-use headwater_store::testing::{Fault, Op};
+use headwater_node_metadata::NodeId;
+use headwater_node_metadata::version::{LATEST, V14};
+use headwater_node_store::testing::{Fault, Op};
 use http::{Method, StatusCode};
 use std::time::Duration;
 

@@ -4,7 +4,7 @@
 use crate::harness::{Cluster, NODES, machine, next, sleep_ms, until};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 

@@ -1,8 +1,8 @@
 //! The admin API: status, changes and errors.
 
 use crate::harness::{Cluster, run, sleep_ms, until};
-use headwater_metadata::{Answer, Command, NodeId, Outcome};
-use headwater_store::testing::{Fault, Op};
+use headwater_node_metadata::{Answer, Command, NodeId, Outcome};
+use headwater_node_store::testing::{Fault, Op};
 use http::{Method, StatusCode};
 use std::time::Duration;
 
@@ -285,7 +285,7 @@ fn embedded_policy_does_not_replace_an_active_one() {
 fn concurrent_activation_keeps_its_fault_limit() {
     run(async {
         let cluster = Cluster::three(51).await;
-        let policy = headwater_policy::builtin().0;
+        let policy = headwater_node_policy::builtin().0;
         let activate = async |reference: &str, limit: Option<u32>| {
             let body = serde_json::json!({ "digest": reference, "rollback_after": limit }).to_string();
             let activated = cluster.admin(1, Method::POST, "/admin/policies/activate", &body).await;

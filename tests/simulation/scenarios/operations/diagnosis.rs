@@ -3,10 +3,10 @@
 use crate::harness::{Cluster, NODES, Wal, machine, next, sleep_ms, url};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result, ensure};
-use headwater_env::sim::Offsets;
 use headwater_harness::prebuilt;
-use headwater_metadata::{Command, Needs};
-use headwater_store::testing::{Fault, Op};
+use headwater_node_env::sim::Offsets;
+use headwater_node_metadata::{Command, Needs};
+use headwater_node_store::testing::{Fault, Op};
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::timeout;

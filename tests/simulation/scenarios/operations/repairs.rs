@@ -4,7 +4,7 @@ use super::diagnosis::activate_probe;
 use crate::harness::{Cluster, next, sleep_ms};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
-use headwater_store::testing::{Fault, Op};
+use headwater_node_store::testing::{Fault, Op};
 use http::Method;
 use serde_json::Value;
 use std::time::Duration;

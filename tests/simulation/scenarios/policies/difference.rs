@@ -5,7 +5,7 @@ use super::settings::{get, place, post};
 use crate::harness::operator::expect_on;
 use crate::harness::{Cluster, run, sleep_ms};
 use headwater_harness::chaos::Random;
-use headwater_policy::{Action, Operation};
+use headwater_node_policy::{Action, Operation};
 use http::Method;
 use serde_json::{Value, json};
 use std::net::Ipv4Addr;

@@ -2,7 +2,7 @@
 
 use super::settings::{get, post};
 use crate::harness::{Cluster, run, until};
-use headwater_metadata::{Command, Needs, Outcome};
+use headwater_node_metadata::{Command, Needs, Outcome};
 use http::Method;
 use serde_json::{Value, json};
 
@@ -24,7 +24,7 @@ async fn four_nodes(seed: u64) -> Cluster {
         name: "rules".into(),
         version: "1".into(),
         needs: Needs { labels: true, load: false },
-        component: headwater_policy::shipped::get("rules").unwrap().into(),
+        component: headwater_node_policy::shipped::get("rules").unwrap().into(),
     };
     assert!(matches!(cluster.parts(1).metadata.propose(put).await, Ok(Outcome::Applied(_))));
     cluster

@@ -7,7 +7,7 @@ use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_guest_build::hostile::{Deed, Entry, When, hostile};
 use headwater_harness::{Response, eventually, is_long, prebuilt};
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use super::settings::{activate, get, place, with_probe};
 use crate::harness::{Cluster, machine, next, run, sleep_ms, until};
 use crate::scenarios::operations::diagnosis::expect_named;
-use headwater_env::sim::Offsets;
+use headwater_node_env::sim::Offsets;
 use http::Method;
 use serde_json::json;
 

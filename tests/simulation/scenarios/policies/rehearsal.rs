@@ -3,7 +3,7 @@
 use super::settings::{activate, get, place, post, with_probe};
 use crate::harness::{Cluster, run, sleep_ms, url};
 use headwater_guest_build::hostile::{self, Deed, Entry, When};
-use headwater_metadata::{Command, Needs, Outcome};
+use headwater_node_metadata::{Command, Needs, Outcome};
 use http::Method;
 use serde_json::{Value, json};
 

@@ -6,8 +6,8 @@ use crate::harness::{CLIENT_PORT, Cluster, url};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use headwater_harness::prebuilt;
-use headwater_metadata::decision::{Config, Settings};
-use headwater_metadata::{Command, Outcome};
+use headwater_node_metadata::decision::{Config, Settings};
+use headwater_node_metadata::{Command, Outcome};
 use serde_json::json;
 
 const READ_ONLY: &str = "[[route]]\nprefix = '/a/'\noperations = ['read']\naction = 'reject'\n";

@@ -1,8 +1,8 @@
 //! Policy configuration, failure modes and the failure log, through the admin API.
 
 use crate::harness::{Cluster, run, until};
-use headwater_metadata::{Command, Needs, Outcome};
-use headwater_policy::FuelBudget;
+use headwater_node_metadata::{Command, Needs, Outcome};
+use headwater_node_policy::FuelBudget;
 use http::Method;
 use serde_json::{Value, json};
 use std::time::Duration;

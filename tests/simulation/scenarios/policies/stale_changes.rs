@@ -44,7 +44,7 @@ fn an_activation_after_the_rehearsal_stops_a_deployment() {
         expect_on(cluster, 1, "policy deploy builtin:rules", 0, &[]).await?;
 
         // The command activates by digest, and the colleague by name.
-        let pack = headwater_policy::digest_of(&prebuilt("pack")?);
+        let pack = headwater_node_policy::digest_of(&prebuilt("pack")?);
         let point = format!("policy.activate.{pack}");
         cluster.fail_point(1, &point, "pause");
         let colleague = async {

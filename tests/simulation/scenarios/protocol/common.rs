@@ -4,9 +4,9 @@ pub use crate::harness::operator::{placed_stream, start, start_with};
 
 use crate::harness::{CLIENT_PORT, Cluster, machine, url};
 use anyhow::{Context, Result, bail};
-use headwater_env::Connection;
 use headwater_harness::raw::{Head, request};
 use headwater_harness::sse::Events;
+use headwater_node_env::Connection;
 use std::time::Duration;
 
 /// Kills all nodes at once, restarts them and waits until they are ready.

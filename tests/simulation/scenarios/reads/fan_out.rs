@@ -3,8 +3,8 @@
 use crate::harness::{Cluster, sleep_ms, url};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
-use headwater_env::Connection;
 use headwater_harness::sse::Events;
+use headwater_node_env::Connection;
 use std::time::Duration;
 
 const READERS: usize = 8;

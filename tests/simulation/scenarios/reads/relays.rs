@@ -9,7 +9,7 @@ use headwater_client::{Client, NOW};
 use headwater_harness::Response;
 use headwater_harness::raw::request;
 use headwater_harness::sse::Events;
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use headwater_node_server::config::Routing;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
 use headwater_harness::eventually;
 use headwater_harness::http::Request;
-use headwater_store::testing::{Fault, Op};
+use headwater_node_store::testing::{Fault, Op};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 

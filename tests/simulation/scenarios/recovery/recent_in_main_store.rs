@@ -4,7 +4,7 @@ use crate::harness::{BINARY, Cluster, NODES, Wal, sleep_ms, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
-use headwater_store::testing::Op;
+use headwater_node_store::testing::Op;
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use std::time::Duration;

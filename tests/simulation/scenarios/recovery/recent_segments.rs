@@ -3,8 +3,8 @@
 use crate::harness::{BINARY, Cluster, NODES, Wal, sleep_ms, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Context, Result, ensure};
-use headwater_node_recovery::Loss;
-use headwater_store::testing::{Fault, Faults, Op};
+use headwater_node_restore::Loss;
+use headwater_node_store::testing::{Fault, Faults, Op};
 use std::time::Duration;
 use tokio::time::Instant;
 

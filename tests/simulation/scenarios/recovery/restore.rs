@@ -7,7 +7,7 @@ use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use headwater_harness::{eventually, prebuilt};
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
 use object_store::ObjectStoreExt;
 use serde_json::json;
 use std::time::Duration;

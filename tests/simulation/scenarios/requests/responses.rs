@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use headwater_node_server::config::Routing;
-use headwater_store::testing::{Fault, Gate, Op};
+use headwater_node_store::testing::{Fault, Gate, Op};
 use http::{Method, Request, StatusCode};
 use http_body_util::StreamBody;
 use hyper::body::Frame;

@@ -3,10 +3,10 @@
 use crate::harness::{Cluster, Container, Wal, Writer, machine, sleep_ms, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Result, ensure};
-use headwater_env::sim::Offsets;
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
 use headwater_node_archive::{Archive, current_cluster};
-use headwater_store::testing::{Fault, Op};
+use headwater_node_env::sim::Offsets;
+use headwater_node_store::testing::{Fault, Op};
 use http::Method;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -321,7 +321,7 @@ fn it_refuses_a_backup_and_keeps_the_disk_of_another_store() {
         let backup = cluster.empty_store();
         object_store::ObjectStoreExt::put(
             &*backup.objects,
-            &headwater_store::layout::backup_entry(0),
+            &headwater_node_store::layout::backup_entry(0),
             "".into(),
         )
         .await?;

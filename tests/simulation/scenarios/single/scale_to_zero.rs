@@ -3,8 +3,8 @@
 use crate::harness::{Cluster, Container, Wal, machine, retry, sleep_ms, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Result, ensure};
-use headwater_env::sim::Offsets;
-use headwater_store::testing::{Fault, Op};
+use headwater_node_env::sim::Offsets;
+use headwater_node_store::testing::{Fault, Op};
 
 /// Shorter than every grace period.
 const UPTIME_MS: u64 = 20_000;

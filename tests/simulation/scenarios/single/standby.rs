@@ -6,8 +6,8 @@ use crate::harness::{
 };
 use crate::scenarios::scenario_on;
 use anyhow::{Result, ensure};
-use headwater_node_api::Exit;
-use headwater_store::testing::{Fault, Op};
+use headwater_node_admin_api::Exit;
+use headwater_node_store::testing::{Fault, Op};
 use object_store::ObjectStoreExt;
 use std::time::Duration;
 use tokio::time::Instant;

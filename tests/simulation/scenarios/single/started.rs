@@ -4,7 +4,7 @@ use super::auto_restore::{deploy_first, with_first};
 use crate::harness::{Cluster, Container, Wal, machine, sleep_ms, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Result, ensure};
-use headwater_store::testing::{Fault, Faults, Op};
+use headwater_node_store::testing::{Fault, Faults, Op};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -3,8 +3,8 @@
 use crate::harness::{Cluster, Wal, machine, sleep_ms, until, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Context, Result, ensure};
-use headwater_metadata::Digest;
-use headwater_metadata::decision::OnFailure;
+use headwater_node_metadata::Digest;
+use headwater_node_metadata::decision::OnFailure;
 use std::path::Path;
 
 const FILE: &str = "/rules.toml";

@@ -3,7 +3,7 @@
 
 use crate::harness::{Cluster, run, until};
 use futures_util::StreamExt;
-use headwater_node_api::Phase;
+use headwater_node_admin_api::Phase;
 use http::{Method, StatusCode};
 use object_store::ObjectStore;
 use std::collections::BTreeSet;

@@ -1,13 +1,13 @@
 //! Node startup: rejected configurations and their errors, and which process holds a node id.
 
 use crate::harness::{Cluster, run, until};
-use headwater_env::sim::Offsets;
-use headwater_metadata::{Needs, NodeId};
-use headwater_node_api::{Exit, Phase};
+use headwater_node_admin_api::{Exit, Phase};
+use headwater_node_env::sim::Offsets;
+use headwater_node_metadata::{Needs, NodeId};
+use headwater_node_raft::DirError;
 use headwater_node_server::{BootstrapError, NodeError, SessionError};
-use headwater_raft::DirError;
-use headwater_store::testing::{Fault, Op};
-use headwater_store::{StoreError, layout};
+use headwater_node_store::testing::{Fault, Op};
+use headwater_node_store::{StoreError, layout};
 use object_store::ObjectStoreExt;
 use std::time::Duration;
 
@@ -94,7 +94,7 @@ fn bootstrap_resumes_after_a_crash() {
         let mut cluster = Cluster::new(17);
         // The cluster id is in the directory, but not yet in the store.
         let env = cluster.world.env("n1");
-        let mut dir = headwater_raft::DataDir::open(&env, "/data".as_ref(), NodeId(1)).unwrap();
+        let mut dir = headwater_node_raft::DataDir::open(&env, "/data".as_ref(), NodeId(1)).unwrap();
         let id = dir.found().unwrap();
         drop(dir);
         cluster.start(1).await;
@@ -112,7 +112,7 @@ fn second_bootstrapper_joins_the_first() {
     run(async {
         let mut cluster = Cluster::new(25);
         let env = cluster.world.env("n2");
-        let mut dir = headwater_raft::DataDir::open(&env, "/data".as_ref(), NodeId(2)).unwrap();
+        let mut dir = headwater_node_raft::DataDir::open(&env, "/data".as_ref(), NodeId(2)).unwrap();
         dir.found().unwrap();
         drop(dir);
         for node in [1, 2] {

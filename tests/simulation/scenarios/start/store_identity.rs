@@ -3,7 +3,7 @@
 use crate::harness::{Cluster, NODES, Wal, machine, retry, sleep_ms, url};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Result, bail, ensure};
-use headwater_store::testing::{Fault, Op};
+use headwater_node_store::testing::{Fault, Op};
 use object_store::ObjectStoreExt;
 
 const COPY: &str = "--store is a copy";

@@ -4,11 +4,11 @@ use crate::harness::{BINARY, Cluster, Wal, machine, retry, sleep_ms, until, url}
 use crate::scenarios::scenario_on;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
-use headwater_env::sim::Offsets;
 use headwater_harness::chaos::Random;
-use headwater_metadata::{ObjectKey, Session};
-use headwater_store::layout;
-use headwater_store::testing::{Fault, Gate, Op};
+use headwater_node_env::sim::Offsets;
+use headwater_node_metadata::{ObjectKey, Session};
+use headwater_node_store::layout;
+use headwater_node_store::testing::{Fault, Gate, Op};
 use object_store::ObjectStoreExt;
 use serde_json::{Value, json};
 use std::time::Duration;

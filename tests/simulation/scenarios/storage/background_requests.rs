@@ -1,9 +1,9 @@
 //! The store requests of commits, compaction, archiving and garbage collection.
 
 use crate::harness::{Cluster, run};
+use headwater_node_store::testing::Faults;
 use headwater_node_stream::Append;
 use headwater_node_stream::quota::Enforcement;
-use headwater_store::testing::Faults;
 use std::time::Duration;
 use tokio::task::JoinSet;
 

@@ -3,13 +3,13 @@
 
 use crate::harness::{CLIENT_PORT, Cluster, Writer, run, seconds, sleep_ms, until};
 use futures_util::StreamExt;
-use headwater_metadata::{
+use headwater_node_admin_api::Phase;
+use headwater_node_metadata::{
     Answer, Command, CreateStream, Expiry, NodeId, ObjectKey, Outcome, Position, Run, Session, SessionState,
     StreamEpoch,
 };
-use headwater_node_api::Phase;
-use headwater_store::layout;
-use headwater_store::testing::{Fault, Faults, Gate, Op};
+use headwater_node_store::layout;
+use headwater_node_store::testing::{Fault, Faults, Gate, Op};
 use http::{Method, StatusCode};
 use object_store::{ObjectStore, ObjectStoreExt};
 use std::collections::BTreeSet;

@@ -4,7 +4,7 @@ use crate::harness::{Cluster, NODES, Wal, seconds, sleep_ms, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Result, ensure};
 use futures_util::future::try_join_all;
-use headwater_store::testing::{Fault, Gate, Op};
+use headwater_node_store::testing::{Fault, Gate, Op};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -4,13 +4,13 @@ use crate::harness::{Cluster, Wal, sleep_ms, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
-use headwater_metadata::WalSeq;
-use headwater_store::layout;
+use headwater_node_metadata::WalSeq;
+use headwater_node_store::layout;
 use object_store::ObjectStoreExt;
 use std::time::Duration;
 use tokio::time::Instant;
 
-fn wal(cluster: &Cluster) -> Result<headwater_store::Wal> {
+fn wal(cluster: &Cluster) -> Result<headwater_node_store::Wal> {
     Ok(cluster.parts(1).streams.load_full().context("the node is not serving")?.wal().clone())
 }
 

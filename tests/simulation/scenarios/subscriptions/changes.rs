@@ -5,7 +5,7 @@ use crate::harness::{Cluster, NODES, WEBHOOK_ADDRESS, next, retry, sleep_ms, unt
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::Response;
-use headwater_metadata::Subscription;
+use headwater_node_metadata::Subscription;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;

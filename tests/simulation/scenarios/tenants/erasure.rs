@@ -4,11 +4,11 @@ use crate::harness::{BINARY, Cluster, NODES, Wal, machine, next, retry, sleep_ms
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::TryStreamExt;
-use headwater_env::sim::Offsets;
 use headwater_harness::chaos::{self, Random};
 use headwater_harness::load::Shape;
 use headwater_harness::{Admin, is_long, scale};
-use headwater_store::testing::{Fault, Gate, Op};
+use headwater_node_env::sim::Offsets;
+use headwater_node_store::testing::{Fault, Gate, Op};
 use object_store::memory::InMemory;
 use object_store::{ObjectStore, ObjectStoreExt};
 use serde_json::{Value, json};

@@ -5,7 +5,7 @@ use crate::harness::{Cluster, NODES, Wal, machine, sleep_ms, until};
 use crate::scenarios::start::store_identity::expect_refused;
 use anyhow::{Result, ensure};
 use futures_util::TryStreamExt;
-use headwater_store::layout;
+use headwater_node_store::layout;
 use object_store::memory::InMemory;
 use object_store::{ObjectStore, ObjectStoreExt};
 

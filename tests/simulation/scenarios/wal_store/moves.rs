@@ -5,8 +5,8 @@ use crate::harness::{BINARY, Cluster, NODES, Wal, sleep_ms, until, url};
 use crate::scenarios::operations::diagnosis::{expect_healthy, expect_named};
 use anyhow::{Result, ensure};
 use headwater_harness::load::Shape;
-use headwater_metadata::Command;
-use headwater_store::testing::{Fault, Op};
+use headwater_node_metadata::Command;
+use headwater_node_store::testing::{Fault, Op};
 use serde_json::json;
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ use super::{groups, on_both_formats, on_format, session_of};
 use crate::harness::{BINARY, NODES, Wal, sleep_ms, until, url};
 use crate::scenarios::operations::diagnosis::{expect_healthy, expect_named, problems};
 use anyhow::ensure;
-use headwater_store::testing::{Fault, Op};
+use headwater_node_store::testing::{Fault, Op};
 
 #[test]
 fn while_the_wal_store_is_down_appends_fail_and_reads_work() {

@@ -7,14 +7,14 @@ mod bad_disk;
 
 use crate::harness::{Cluster, NODES, Wal, admin_url, client_url, machine, run_isolated, sleep_ms};
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use headwater_env::sim::Offsets;
 use headwater_harness::chaos::Random;
 use headwater_harness::load::{Load, Shape};
 use headwater_harness::tenant::Tenant;
 use headwater_harness::{Admin, Client};
-use headwater_metadata::NodeId;
+use headwater_node_env::sim::Offsets;
+use headwater_node_metadata::NodeId;
 use headwater_node_server::Settings;
-use headwater_store::testing::{Fault as StoreFault, Gate, Op};
+use headwater_node_store::testing::{Fault as StoreFault, Gate, Op};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -7,8 +7,8 @@ use crate::workloads::chaos::{Options, Report, report_of, set_evict_after};
 use anyhow::{Context, Result, bail, ensure};
 use headwater_harness::Client;
 use headwater_harness::chaos::Random;
-use headwater_metadata::decision::{Config, OnFailure, Settings};
-use headwater_metadata::{Command, Digest, Needs, NodeId, Outcome};
+use headwater_node_metadata::decision::{Config, OnFailure, Settings};
+use headwater_node_metadata::{Command, Digest, Needs, NodeId, Outcome};
 use http::Method;
 use oracle::Oracle;
 use std::collections::BTreeMap;
@@ -185,7 +185,7 @@ impl Simulation {
         let on_failure = self.choose(&[OnFailure::Fallback, OnFailure::Refuse]);
         let settings = Settings { config, on_failure, can_refuse: true };
         self.propose(Command::ActivateConfigured {
-            policy: headwater_policy::digest_of(rules()),
+            policy: headwater_node_policy::digest_of(rules()),
             settings,
             after: None,
         })
@@ -257,7 +257,7 @@ async fn write(client: Client, stream: &'static str, mut random: Random, acknowl
 }
 
 fn rules() -> &'static [u8] {
-    headwater_policy::shipped::get("rules").unwrap()
+    headwater_node_policy::shipped::get("rules").unwrap()
 }
 
 fn kind(value: &str) -> BTreeMap<String, String> {

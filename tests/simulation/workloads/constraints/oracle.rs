@@ -3,8 +3,8 @@
 //! It reads the rules itself and never calls the policy.
 
 use anyhow::{Result, ensure};
-use headwater_metadata::decision::{Event, Trigger};
-use headwater_metadata::{NodeId, Ownership, Stream, View};
+use headwater_node_metadata::decision::{Event, Trigger};
+use headwater_node_metadata::{NodeId, Ownership, Stream, View};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

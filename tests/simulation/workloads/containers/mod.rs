@@ -12,7 +12,7 @@ use crate::harness::{Cluster, Container, Damage, Wal, Writer, client_url, machin
 use anyhow::{Result, bail, ensure};
 use headwater_harness::chaos::Random;
 use headwater_harness::load::{Load, Shape};
-use headwater_node_api::Exit;
+use headwater_node_admin_api::Exit;
 use std::time::Duration;
 use tokio::time::sleep;
 

@@ -7,7 +7,7 @@ use super::Simulation;
 use crate::harness::{Cluster, Wal, client_url, machine};
 use crate::workloads::chaos::{Options, Report, report_of};
 use anyhow::{Context, Result, ensure};
-use headwater_store::testing::{Fault, Gate, Op};
+use headwater_node_store::testing::{Fault, Gate, Op};
 use std::time::Duration;
 use tokio::time::sleep;
 

@@ -22,7 +22,7 @@ use headwater_harness::chaos::Random;
 use headwater_harness::churn::Churn;
 use headwater_harness::load::{Load, Shape};
 use headwater_harness::scale;
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

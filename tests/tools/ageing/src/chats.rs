@@ -2,7 +2,7 @@
 
 use crate::history::{COMMIT_SECONDS, EPOCH, History, OBJECT_RUNS, OWNER, Part, mix};
 use anyhow::{Context, Result, bail, ensure};
-use headwater_metadata::*;
+use headwater_node_metadata::*;
 use std::collections::VecDeque;
 
 const RUNS: u64 = 4;

@@ -5,7 +5,7 @@
 
 use crate::history::{EPOCH, History, OBJECT_BYTES, OBJECT_RUNS, Part};
 use anyhow::{Context, Result};
-use headwater_metadata::{Command, Position, Retention, Run, StreamId, WalSeq};
+use headwater_node_metadata::{Command, Position, Retention, Run, StreamId, WalSeq};
 use headwater_node_stream::{CompactionPlanner, Settings};
 
 const BYTES_PER_SECOND: u64 = 40;

@@ -2,7 +2,7 @@
 
 use crate::history::{History, Part};
 use anyhow::Result;
-use headwater_metadata::{Command, Position, Retention};
+use headwater_node_metadata::{Command, Position, Retention};
 
 const RETAINED_SECONDS: u64 = 30 * 86_400;
 const BYTES_PER_SECOND: u64 = 5_000_000;

@@ -2,10 +2,10 @@
 
 use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
-use headwater_metadata::erasure::{Checked, ErasureCommand};
-use headwater_metadata::*;
-use headwater_store::Store;
-use headwater_store::object::{Keys, Writer, put};
+use headwater_node_metadata::erasure::{Checked, ErasureCommand};
+use headwater_node_metadata::*;
+use headwater_node_store::Store;
+use headwater_node_store::object::{Keys, Writer, put};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -10,12 +10,12 @@ mod history;
 
 use anyhow::{Result, ensure};
 use clap::{Parser, ValueEnum};
-use headwater_env::Env;
-use headwater_metadata::{Epoch, NodeId, Session, State, version};
 use headwater_node_archive::Archive;
-use headwater_node_engine::Engine;
-use headwater_raft::{ClusterId, DataDir};
-use headwater_store::{Generation, Store};
+use headwater_node_env::Env;
+use headwater_node_metadata::{Epoch, NodeId, Session, State, version};
+use headwater_node_metadata_disk::Engine;
+use headwater_node_raft::{ClusterId, DataDir};
+use headwater_node_store::{Generation, Store};
 use history::History;
 use std::path::PathBuf;
 use std::sync::Arc;

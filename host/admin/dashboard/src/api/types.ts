@@ -1,4 +1,4 @@
-// The fields of the admin API that the page reads. host/api defines and documents them.
+// The fields of the admin API that the page reads. host/admin-api defines and documents them.
 
 /** A string of digits if a number would round it. A key of this type must be listed in json.ts. */
 export type NodeId = number | string

@@ -2,7 +2,7 @@
 
 use super::Scrape;
 use crate::{AdminState, set_aside};
-use headwater_metadata::{NodeId, View};
+use headwater_node_metadata::{NodeId, View};
 use std::collections::BTreeSet;
 
 pub fn collect(scrape: &mut Scrape, state: &AdminState) {
@@ -111,9 +111,9 @@ fn balance(scrape: &mut Scrape, state: &AdminState, view: &View) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_metadata::health::{Evidence, Grade};
-    use headwater_metadata::testing::{Cluster, session};
-    use headwater_metadata::{Command, Entry, Outcome, version};
+    use headwater_node_metadata::health::{Evidence, Grade};
+    use headwater_node_metadata::testing::{Cluster, session};
+    use headwater_node_metadata::{Command, Entry, Outcome, version};
 
     #[test]
     fn a_node_reports_itself_and_those_that_are_set_aside() {

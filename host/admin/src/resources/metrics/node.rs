@@ -2,9 +2,9 @@
 
 use super::Scrape;
 use crate::AdminState;
-use headwater_metadata::version;
-use headwater_node_api::Phase;
-use headwater_raft::is_cut_off;
+use headwater_node_admin_api::Phase;
+use headwater_node_metadata::version;
+use headwater_node_raft::is_cut_off;
 
 pub fn collect(scrape: &mut Scrape, state: &AdminState) {
     process(scrape, state);
@@ -27,7 +27,9 @@ fn process(scrape: &mut Scrape, state: &AdminState) {
     let help = "The newest cluster version that this node supports.";
     scrape.gauge("headwater_latest_version", help).set(version::LATEST.into());
     let help = "Log lines lost because stderr failed or was too slow.";
-    scrape.counter("headwater_log_dropped_lines_total", help).set(headwater_env::stderr::dropped_lines());
+    scrape
+        .counter("headwater_log_dropped_lines_total", help)
+        .set(headwater_node_env::stderr::dropped_lines());
     if let Some(counters) = state.frontend.trace_counters() {
         scrape.fields("headwater_traces", counters.described());
     }

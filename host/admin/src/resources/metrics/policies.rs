@@ -3,7 +3,7 @@
 use super::Scrape;
 use crate::AdminState;
 use crate::policy_status::without_effect;
-use headwater_policy::Cause;
+use headwater_node_policy::Cause;
 
 pub fn collect(scrape: &mut Scrape, state: &AdminState) {
     calls(scrape, state);

@@ -31,7 +31,7 @@ pub fn collect(scrape: &mut Scrape, Nearest { count, prefixes }: Nearest) {
 mod tests {
     use super::*;
     use crate::quota_scan::Traffic;
-    use headwater_metadata::tenant::Resource::{Bytes, LiveReaders, Streams};
+    use headwater_node_metadata::tenant::Resource::{Bytes, LiveReaders, Streams};
 
     #[test]
     fn a_prefix_has_a_series_for_each_use_and_limit() {

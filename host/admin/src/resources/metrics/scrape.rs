@@ -2,7 +2,7 @@
 //!
 //! Components keep their own atomics, so that they need no metrics library and can be read in tests.
 
-use headwater_env::{Histogram, HistogramSnapshot};
+use headwater_node_env::{Histogram, HistogramSnapshot};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, prometheus_text};
 use prometheus_client::metrics::MetricType;

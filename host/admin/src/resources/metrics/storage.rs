@@ -2,7 +2,7 @@
 
 use super::Scrape;
 use crate::AdminState;
-use headwater_store::Store;
+use headwater_node_store::Store;
 
 pub fn collect(scrape: &mut Scrape, state: &AdminState) {
     store(scrape, "headwater_store", &state.stores.main);

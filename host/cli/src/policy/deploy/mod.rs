@@ -16,9 +16,9 @@ use crate::output::print_json;
 use crate::paths;
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use headwater_env::Env;
-use headwater_metadata::decision::Config;
-use headwater_node_api::policies::{Policy, PolicyList, PushQuery};
+use headwater_node_admin_api::policies::{Policy, PolicyList, PushQuery};
+use headwater_node_env::Env;
+use headwater_node_metadata::decision::Config;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
@@ -134,11 +134,11 @@ async fn prepare(client: &AdminClient, env: &Env, args: &DeployArgs, report: &mu
     let cluster = list(client).await?;
 
     let component = build::component_of(&source, env)?;
-    let digest = headwater_policy::digest_of(&component).to_string();
+    let digest = headwater_node_policy::digest_of(&component).to_string();
     report.digest = Some(digest.clone());
     let is_trusted = args.trusted || source.is_code();
     if !is_trusted {
-        headwater_policy::all_is_metered(&component)
+        headwater_node_policy::all_is_metered(&component)
             .with_context(|| format!("cannot load policy {}", args.path.display()))?;
     }
     let policy = load(&source, &component, "")?;

@@ -5,8 +5,8 @@ use super::{Release, stored};
 use crate::client::{AdminClient, decode};
 use crate::output::format::{cell, escape, plural, short_digest};
 use crate::paths;
-use headwater_node_api::policies::{FailureMode, PolicyList};
-use headwater_node_api::preview::{Preview, PreviewRequest};
+use headwater_node_admin_api::policies::{FailureMode, PolicyList};
+use headwater_node_admin_api::preview::{Preview, PreviewRequest};
 use serde_json::{Value, json};
 
 const MAX_EXAMPLES: usize = 5;

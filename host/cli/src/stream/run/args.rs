@@ -2,7 +2,7 @@
 
 use crate::stream::args::{UrlArgs, parse_close_after, parse_ttl};
 use clap::Args;
-use headwater_node_api::values::duration;
+use headwater_node_admin_api::values::duration;
 use std::ffi::OsString;
 use std::time::Duration;
 

@@ -7,7 +7,7 @@ use super::RunArgs;
 use crate::paths;
 use anyhow::{Result, ensure};
 use headwater_client::{CreateOptions, ErrorKind, Expiry, Stream};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use std::pin::pin;
 use std::time::Duration;
 

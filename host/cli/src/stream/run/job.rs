@@ -9,7 +9,7 @@ use super::sentinel::Sentinel;
 use super::spawn::spawn;
 use crate::stream::signals::{DELIVERY_TIME, STOP_SIGNALS, Stop, exit_status};
 use headwater_client::CloseReason;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getpid};
 use std::io;
 use std::process::Command;

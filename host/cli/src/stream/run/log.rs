@@ -8,7 +8,7 @@ use crate::stream::lifecycle::describe_closure;
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::FutureExt;
 use headwater_client::{CloseReason, Error, ErrorKind, Producer, Stream};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

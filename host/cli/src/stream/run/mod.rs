@@ -24,7 +24,7 @@ use crate::paths;
 use anyhow::{Context, Result, anyhow};
 use headwater_client::internal::Token;
 use headwater_client::{CloseReason, Stream};
-use headwater_env::Env;
+use headwater_node_env::Env;
 use job::Job;
 use log::Log;
 use output::Output;
@@ -39,7 +39,7 @@ const FINAL_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub async fn run(args: RunArgs, env: &Env) -> Result<ExitCode> {
     // A blocked terminal must not hold up signals or renewals.
-    headwater_env::stderr::start_queue();
+    headwater_node_env::stderr::start_queue();
     let token = args.node.credentials.token(env)?;
     let (command, pipe) = prepare_command(&args, &token).context("cannot create a pipe")?;
     let mut log = Log::create(env, open_stream(env, &args, token)?, &args).await?;

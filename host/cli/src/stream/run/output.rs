@@ -3,7 +3,7 @@
 use super::log::Log;
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use headwater_env::Env;
+use headwater_node_env::Env;
 use rustix::io::{Errno, ioctl_fionread};
 use std::io;
 use std::pin::pin;

@@ -2,7 +2,7 @@
 //!
 //! The kernel does not report the difference. So an idle process waits in the group, where any such signal kills it.
 
-use headwater_env::Env;
+use headwater_node_env::Env;
 use rustix::process::Pid;
 use std::process::{Child, Command, Stdio};
 

@@ -4,7 +4,7 @@
 //! the order. Before an entry takes any other path, such as to another node, it waits for all earlier ones to finish,
 //! because those may have to be sent again.
 
-use headwater_metadata::Session;
+use headwater_node_metadata::Session;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use tokio::sync::oneshot;
@@ -107,7 +107,7 @@ impl Drop for Turn {
 mod tests {
     use super::*;
     use futures_util::FutureExt;
-    use headwater_metadata::{Epoch, NodeId};
+    use headwater_node_metadata::{Epoch, NodeId};
     use std::pin::pin;
 
     fn session(epoch: u64) -> Session {

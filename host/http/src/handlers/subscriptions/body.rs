@@ -1,7 +1,7 @@
 //! Parses and validates the JSON bodies of subscription requests. Pure.
 
 use crate::cors::parse_origin;
-use headwater_metadata::{Delivery, DescriptionChange, Interest, Origin, SubscriptionChange, glob};
+use headwater_node_metadata::{Delivery, DescriptionChange, Interest, Origin, SubscriptionChange, glob};
 use headwater_node_subscriptions::AckRequest;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};

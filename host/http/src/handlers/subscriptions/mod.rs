@@ -12,7 +12,7 @@ use crate::exchange::Exchange;
 use crate::response;
 use crate::shared::Shared;
 use body::{Invalid, SubscriptionSpec};
-use headwater_metadata::*;
+use headwater_node_metadata::*;
 use headwater_node_protocol::{fields, headers, time};
 use headwater_node_subscriptions::{AckRequest, BadToken, RequestError, shown};
 use http::{HeaderValue, Method, Response, StatusCode, header, request};

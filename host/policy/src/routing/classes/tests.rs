@@ -1,7 +1,7 @@
 use super::table::MAX_ALIASES;
 use super::*;
 use crate::routing::{Decision, RequestData};
-use headwater_metadata::NodeId;
+use headwater_node_metadata::NodeId;
 use std::net::Ipv4Addr;
 
 const SERVE: Action = Action::Route(Decision::Here);

@@ -2,7 +2,7 @@
 
 use crate::Settings;
 use crate::credentials::Grant;
-use headwater_node_recovery::starts::Starts;
+use headwater_node_restore::starts::Starts;
 use std::time::Duration;
 
 /// One failure can be any kill, after which the next start should not wait.

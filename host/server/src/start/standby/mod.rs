@@ -18,8 +18,8 @@ pub use responder::Responder;
 pub use watch::{Vacancy, wait};
 
 use crate::Settings;
-use headwater_metadata::Epoch;
-use headwater_node_recovery::starts::{StartRecord, Starts};
+use headwater_node_metadata::Epoch;
+use headwater_node_restore::starts::{StartRecord, Starts};
 use std::fmt::Display;
 
 /// Whether a process with these settings stands by once it is replaced.

@@ -1,10 +1,10 @@
 //! Finds out through the store whether another process runs. Its objects outlast it, so only a change is evidence.
 
 use headwater_node_archive::Archive;
-use headwater_node_recovery::standby::{Answer, Probe, Status};
-use headwater_node_recovery::starts::Starts;
-use headwater_raft::ClusterId;
-use headwater_store::{Store, StoreError};
+use headwater_node_raft::ClusterId;
+use headwater_node_restore::standby::{Answer, Probe, Status};
+use headwater_node_restore::starts::Starts;
+use headwater_node_store::{Store, StoreError};
 use std::time::Duration;
 
 /// Within this time, a process that waits writes a probe, and one that starts or serves answers one.

@@ -5,13 +5,13 @@ use crate::credentials::{Credentials, Grant, record_keys};
 use crate::store_probe::retry;
 use crate::{Components, Settings};
 use futures_util::future::{join, join3};
-use headwater_metadata::Epoch;
-use headwater_node_api::Phase;
+use headwater_node_admin_api::Phase;
 use headwater_node_auth::KeyFile;
-use headwater_node_recovery::standby::{Answer, Declaration, Probe, Status};
-use headwater_node_recovery::starts::{StartRecord, Starts};
-use headwater_raft::disk_stall;
-use headwater_store::{Store, StoreError};
+use headwater_node_metadata::Epoch;
+use headwater_node_raft::disk_stall;
+use headwater_node_restore::standby::{Answer, Declaration, Probe, Status};
+use headwater_node_restore::starts::{StartRecord, Starts};
+use headwater_node_store::{Store, StoreError};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -119,7 +119,7 @@ impl Responder {
             stage_began: self.now(),
             stage_timeout,
         }));
-        headwater_env::fail_point!("start.declared");
+        headwater_node_env::fail_point!("start.declared");
         Ok(())
     }
 

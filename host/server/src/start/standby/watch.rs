@@ -5,10 +5,10 @@ use super::{History, Hold};
 use crate::Settings;
 use crate::credentials::Credentials;
 use anyhow::{Context, Result};
-use headwater_metadata::{NodeId, State};
-use headwater_node_recovery::standby::{Answer, LatestProcess, Probe, Status};
-use headwater_node_recovery::starts::{StartRecord, Starts};
-use headwater_store::{Generation, Store, Stores};
+use headwater_node_metadata::{NodeId, State};
+use headwater_node_restore::standby::{Answer, LatestProcess, Probe, Status};
+use headwater_node_restore::starts::{StartRecord, Starts};
+use headwater_node_store::{Generation, Store, Stores};
 use std::time::Duration;
 
 /// How often a standby reads the answer. It writes a probe in every second round.

@@ -11,7 +11,7 @@ use crate::Store;
 use crate::metrics::stats::Method;
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use headwater_env::{BoxFuture, count};
+use headwater_node_env::{BoxFuture, count};
 use latencies::Latencies;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};

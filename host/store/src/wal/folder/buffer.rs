@@ -3,7 +3,7 @@
 use super::segment::aligned;
 use super::{ALIGN, SEGMENT};
 use bytes::Bytes;
-use headwater_env::DiskFile;
+use headwater_node_env::DiskFile;
 use std::io;
 
 /// Larger groups take several writes.
@@ -48,7 +48,7 @@ impl WriteBuffer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_env::{Disk, RealDisk};
+    use headwater_node_env::{Disk, RealDisk};
 
     #[test]
     fn groups_of_any_size_are_padded_with_zeros() {

@@ -8,8 +8,8 @@ use crate::wal::{Record, Ticket, Wal, WalError, WalSettings};
 use crate::{Store, layout};
 use bytes::Bytes;
 use futures_util::StreamExt;
-use headwater_env::{DiskFile, Env, Folder};
-use headwater_metadata::{Epoch, NodeId, Position, Session, StreamEpoch, StreamId, WalFormat, WalSeq};
+use headwater_node_env::{DiskFile, Env, Folder};
+use headwater_node_metadata::{Epoch, NodeId, Position, Session, StreamEpoch, StreamId, WalFormat, WalSeq};
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use std::io;
@@ -255,7 +255,7 @@ async fn undeleted_segments_are_not_backlog() {
 async fn a_segment_can_mix_format_versions() {
     let Setup { store, wal, open, .. } = &setup().await;
     append(wal, 0, 10).await;
-    wal.set_cluster_version(headwater_metadata::version::V15);
+    wal.set_cluster_version(headwater_node_metadata::version::V15);
     append(wal, 1, 10).await;
     let segment = store.env().disk.read(&open.join(name(0))).expect("written");
     assert_eq!([segment[8], segment[ALIGN as usize + 8]], [1, 2]);

@@ -6,8 +6,8 @@
 use super::read;
 use super::seal::read_end;
 use crate::{Store, StoreError, layout};
-use headwater_env::{Disk, Folder};
-use headwater_metadata::Session;
+use headwater_node_env::{Disk, Folder};
+use headwater_node_metadata::Session;
 use std::io;
 use std::path::Path;
 

@@ -5,8 +5,8 @@
 
 use super::{SEGMENT, SPARE, name};
 use crate::backend::free_space::check_free_space;
-use headwater_env::{DiskFile, Folder};
-use headwater_metadata::WalSeq;
+use headwater_node_env::{DiskFile, Folder};
+use headwater_node_metadata::WalSeq;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::io;
@@ -154,7 +154,7 @@ impl SegmentPool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_env::{Disk, RealDisk};
+    use headwater_node_env::{Disk, RealDisk};
     use std::path::Path;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -13,8 +13,8 @@ use crate::wal::format::Damage;
 use crate::wal::seal::SealedLog;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
-use headwater_env::Folder;
-use headwater_metadata::{Session, WalSeq};
+use headwater_node_env::Folder;
+use headwater_node_metadata::{Session, WalSeq};
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
@@ -78,7 +78,7 @@ pub(super) async fn end(
     }
 
     // Planted bug: see tests/simulation/workloads/planted.rs. The checker must find the loss without this report.
-    headwater_env::fail_point_blocking!("bug.ack_before_sync", {
+    headwater_node_env::fail_point_blocking!("bug.ack_before_sync", {
         return Ok(reader.next);
     });
     // One group past the end is enough for replay to report the loss.

@@ -9,8 +9,8 @@ use crate::format::version::UnsupportedVersion;
 use crate::layout;
 use crate::store::{Store, StoreError};
 use bytes::Bytes;
-use headwater_env::{Disk, Folder, fail_point_blocking};
-use headwater_metadata::{Session, WalSeq};
+use headwater_node_env::{Disk, Folder, fail_point_blocking};
+use headwater_node_metadata::{Session, WalSeq};
 use std::io;
 use std::path::Path;
 

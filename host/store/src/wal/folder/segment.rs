@@ -8,7 +8,7 @@ use crate::format::header::{self, Header, Kind};
 use crate::format::version::UnsupportedVersion;
 use crate::wal::format::{self, Damage, Decoded};
 use bytes::Bytes;
-use headwater_metadata::{Session, WalSeq};
+use headwater_node_metadata::{Session, WalSeq};
 
 /// A group's sequence number and decoding result.
 pub(super) type Group = (WalSeq, Result<Decoded, Damage>);
@@ -96,7 +96,7 @@ fn damage_at(session: Session, seq: u64, file: &Bytes, at: usize) -> Damage {
 mod tests {
     use super::*;
     use crate::wal::Record;
-    use headwater_metadata::{Epoch, NodeId, Position, StreamEpoch, StreamId};
+    use headwater_node_metadata::{Epoch, NodeId, Position, StreamEpoch, StreamId};
     use proptest::prelude::*;
 
     const SESSION: Session = Session { node: NodeId(3), epoch: Epoch(9) };

@@ -11,8 +11,10 @@ use crate::write::checkpoint::{DecodeError, Writers};
 use crate::{Inner, age, seconds};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
-use headwater_metadata::{CloseReasons, Ownership, Recovered, Session, Stream, StreamId, StreamRun, View};
-use headwater_store::object::{self, PutError, Times, Writer};
+use headwater_node_metadata::{
+    CloseReasons, Ownership, Recovered, Session, Stream, StreamId, StreamRun, View,
+};
+use headwater_node_store::object::{self, PutError, Times, Writer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::JoinSet;

@@ -5,9 +5,9 @@ use super::replay::Replay;
 use crate::Settings;
 use crate::write::checkpoint::RecordMeta;
 use bytes::Bytes;
-use headwater_metadata::{Checkpoint, CloseReason, Position, Session, Stream, View};
-use headwater_store::object::Times;
-use headwater_store::recover::Replayed;
+use headwater_node_metadata::{Checkpoint, CloseReason, Position, Session, Stream, View};
+use headwater_node_store::object::Times;
+use headwater_node_store::recover::Replayed;
 use std::sync::Arc;
 
 /// Collects the uncommitted records of the streams that a view shows open in one session.

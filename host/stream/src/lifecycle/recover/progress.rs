@@ -1,7 +1,7 @@
 //! Tracks the progress of this node's recoveries, so that no other node repeats one that is still advancing.
 
 use crate::Inner;
-use headwater_metadata::Session;
+use headwater_node_metadata::Session;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -5,10 +5,12 @@ use crate::age::stores_times;
 use crate::seconds;
 use crate::write::checkpoint::{DecodeError, RecordMeta};
 use bytes::Bytes;
-use headwater_metadata::{CloseReason, Ownership, Position, Session, Stream, StreamEpoch, StreamId, View};
-use headwater_store::object::Times;
-use headwater_store::recover::Replayed;
-use headwater_store::wal::{Extent, Record};
+use headwater_node_metadata::{
+    CloseReason, Ownership, Position, Session, Stream, StreamEpoch, StreamId, View,
+};
+use headwater_node_store::object::Times;
+use headwater_node_store::recover::Replayed;
+use headwater_node_store::wal::{Extent, Record};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

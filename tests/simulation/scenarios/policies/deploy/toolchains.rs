@@ -3,7 +3,7 @@
 use crate::harness::operator::{expect_on, start};
 use crate::scenarios::scenario;
 use anyhow::ensure;
-use headwater_policy::MAX_COMPONENT_BYTES;
+use headwater_node_policy::MAX_COMPONENT_BYTES;
 
 const HEADER: &[u8] = b"\0asm\x0d\0\x01\0";
 const SCENARIO: &str = "nodes = [{ id = 1 }]\nplace = [{ name = 'a', stream = '/a', expect = 1 }]";

@@ -5,7 +5,7 @@ use crate::harness::operator::{expect_on, start};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::prebuilt;
-use headwater_metadata::sha256;
+use headwater_node_metadata::sha256;
 use serde_json::Value;
 
 fn rules(version: u32) -> String {
