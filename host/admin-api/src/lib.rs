@@ -7,6 +7,8 @@
 //!   field must be an `Option` or have `#[serde(default)]`, so that it can also talk to the previous release.
 //! - Query types convert from and to a query string (without the `?`) with `FromStr` and `Display`.
 
+#![warn(unreachable_pub)]
+
 pub mod access;
 pub mod balance;
 pub mod cluster;

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use subtle::ConstantTimeEq;
 
 /// Fails with 401 unless the request is authorized.
-pub fn check(token: Option<&str>, headers: &HeaderMap) -> Result<(), Problem> {
+pub(crate) fn check(token: Option<&str>, headers: &HeaderMap) -> Result<(), Problem> {
     let reject = |detail| Err(Problem::new(StatusCode::UNAUTHORIZED, detail));
     match token {
         Some(token) => {
@@ -34,7 +34,7 @@ pub fn check(token: Option<&str>, headers: &HeaderMap) -> Result<(), Problem> {
 }
 
 /// Admits a GET with the read-only token. Any other credential fails with `unauthorized`.
-pub fn check_reader(
+pub(crate) fn check_reader(
     token: Option<&str>,
     method: &Method,
     headers: &HeaderMap,
@@ -50,7 +50,7 @@ pub fn check_reader(
 }
 
 /// Describes, for the log, a request that has failed these checks.
-pub fn refusal<'a, B>(request: &'a Request<B>, problem: &Problem) -> Refusal<'a> {
+pub(crate) fn refusal<'a, B>(request: &'a Request<B>, problem: &Problem) -> Refusal<'a> {
     let identity = match fields::bearer(request.headers()) {
         _ if problem.status() == StatusCode::FORBIDDEN => Identity::ADMIN_READER,
         Some(bearer) => Identity::of_bearer(bearer),

@@ -23,10 +23,10 @@ const MAX_BODY_BYTES: usize = headwater_node_policy::MAX_COMPONENT_BYTES + 64 * 
 const MAX_DRAIN_BYTES: usize = 8 * MAX_BODY_BYTES;
 
 /// The complete request body.
-pub struct RawBody(pub Bytes);
+pub(crate) struct RawBody(pub Bytes);
 
 impl RawBody {
-    pub fn json<T: DeserializeOwned>(&self) -> Result<T, Problem> {
+    pub(crate) fn json<T: DeserializeOwned>(&self) -> Result<T, Problem> {
         serde_json::from_slice(headwater_node_protocol::json::strip_bom(&self.0))
             .map_err(|error| Problem::bad(format!("invalid JSON request body: {error}")))
     }
@@ -73,7 +73,7 @@ fn too_large() -> Problem {
 }
 
 /// A JSON request or response. Unlike axum's `Json`, it ignores the request's `Content-Type`, so `curl -d` works.
-pub struct Json<T>(pub T);
+pub(crate) struct Json<T>(pub T);
 
 impl<T: DeserializeOwned> FromRequest<RouterState> for Json<T> {
     type Rejection = Problem;
@@ -121,7 +121,7 @@ impl Serialize for SortedKeys<'_> {
 }
 
 /// A 200 response with an encoded JSON body.
-pub fn json_response<B>(body: B) -> Response<B> {
+pub(crate) fn json_response<B>(body: B) -> Response<B> {
     let mut response = Response::new(body);
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));

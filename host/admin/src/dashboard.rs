@@ -18,7 +18,7 @@ const FILES: [(&str, &str, &str); 4] = [
     ("/dashboard/icon.svg", "image/svg+xml", include_str!("../dashboard/dist/icon.svg")),
 ];
 
-pub fn router() -> Router<RouterState> {
+pub(crate) fn router() -> Router<RouterState> {
     FILES.into_iter().fold(Router::new(), |router, (path, content_type, contents)| {
         let file = get(move || async move { response(content_type, contents) });
         router.route(

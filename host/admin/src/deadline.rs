@@ -9,7 +9,7 @@ const WORK_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Returns a guard and a function that says whether work should continue. The function returns false after the
 /// timeout or once the guard is dropped, so blocking work also stops when the client disconnects.
-pub fn start(env: &Env) -> (Arc<()>, impl Fn() -> bool + Send + Sync + 'static) {
+pub(crate) fn start(env: &Env) -> (Arc<()>, impl Fn() -> bool + Send + Sync + 'static) {
     let clock = env.clock.clone();
     let deadline = env.clock.monotonic() + WORK_TIMEOUT;
     let guard = Arc::new(());

@@ -12,7 +12,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 /// The node that serves the request.
-pub struct LocalNode(pub Arc<AdminState>);
+pub(crate) struct LocalNode(pub Arc<AdminState>);
 
 impl FromRequestParts<RouterState> for LocalNode {
     type Rejection = Problem;
@@ -23,7 +23,7 @@ impl FromRequestParts<RouterState> for LocalNode {
 }
 
 /// The route's only path parameter. May be empty.
-pub struct PathParam(pub String);
+pub(crate) struct PathParam(pub String);
 
 impl FromRequestParts<RouterState> for PathParam {
     type Rejection = Problem;
@@ -37,7 +37,7 @@ impl FromRequestParts<RouterState> for PathParam {
 }
 
 /// The `{node}` path parameter.
-pub struct TargetNode(pub NodeId);
+pub(crate) struct TargetNode(pub NodeId);
 
 impl FromRequestParts<RouterState> for TargetNode {
     type Rejection = Problem;
@@ -50,7 +50,7 @@ impl FromRequestParts<RouterState> for TargetNode {
 
 /// The `{stream}` path parameter with its leading slash, as set by the router.
 #[derive(Clone)]
-pub struct StreamName(pub String);
+pub(crate) struct StreamName(pub String);
 
 impl FromRequestParts<RouterState> for StreamName {
     type Rejection = Problem;
@@ -61,7 +61,7 @@ impl FromRequestParts<RouterState> for StreamName {
 }
 
 /// Rejects a request whose `If-Match` names a tag. This API has none, so the condition is false.
-pub struct Unconditional;
+pub(crate) struct Unconditional;
 
 impl FromRequestParts<RouterState> for Unconditional {
     type Rejection = Problem;
@@ -77,7 +77,7 @@ impl FromRequestParts<RouterState> for Unconditional {
 }
 
 /// The parsed query string.
-pub struct Query<T>(pub T);
+pub(crate) struct Query<T>(pub T);
 
 impl<T: FromStr<Err = String>> FromRequestParts<RouterState> for Query<T> {
     type Rejection = Problem;

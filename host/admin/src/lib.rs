@@ -3,6 +3,8 @@
 //! `routes.rs` lists the handlers in `resources/`. Both the router and the OpenAPI document are built from that
 //! list. Request and response types are in `headwater-node-admin-api`, which the CLI shares.
 
+#![warn(unreachable_pub)]
+
 mod access;
 mod body;
 mod dashboard;

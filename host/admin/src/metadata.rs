@@ -13,13 +13,13 @@ const URGENT_ARCHIVE_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// A linearizable read if one completes quickly, otherwise the local view: operators need the API most when there
 /// is no quorum.
-pub async fn latest_view(state: &AdminState) -> Arc<View> {
+pub(crate) async fn latest_view(state: &AdminState) -> Arc<View> {
     let _ = state.env.timeout(READ_BARRIER_TIMEOUT, state.metadata.barrier()).await;
     state.metadata.view()
 }
 
 /// Proposes a command and waits until it is archived. A redundant command succeeds.
-pub async fn propose(state: &AdminState, command: Command) -> Result<Outcome, Problem> {
+pub(crate) async fn propose(state: &AdminState, command: Command) -> Result<Outcome, Problem> {
     // Operators need these while the store is down. They are archived when it returns.
     let is_urgent = matches!(
         command,
@@ -40,14 +40,14 @@ pub async fn propose(state: &AdminState, command: Command) -> Result<Outcome, Pr
 }
 
 /// Waits until a restore would keep the changes in the local view, even without the WAL store.
-pub async fn wait_for_archive(state: &AdminState) -> Result<(), Problem> {
+pub(crate) async fn wait_for_archive(state: &AdminState) -> Result<(), Problem> {
     let archived = state.metadata.archive(state.metadata.last_observable()).await;
     archived
         .map_err(|error| Problem::unavailable(format!("{error}; the change may be in effect, so retry it")))
 }
 
 /// Turns a failed or rejected proposal into a problem.
-pub fn check_outcome(result: Result<Outcome, ProposeError>) -> Result<Outcome, Problem> {
+pub(crate) fn check_outcome(result: Result<Outcome, ProposeError>) -> Result<Outcome, Problem> {
     match result {
         Ok(Outcome::Rejected(rejection)) => Err(Problem::new(status(&rejection), rejection.to_string())),
         Ok(outcome) => Ok(outcome),

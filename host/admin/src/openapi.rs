@@ -30,7 +30,7 @@ struct Preamble;
 /// Defines a type to list in an operation's `params(...)`.
 macro_rules! path_parameter {
     ($type:ident, $name:literal, $schema:expr, $description:literal) => {
-        pub struct $type;
+        pub(crate) struct $type;
 
         impl IntoParams for $type {
             fn into_params(_: impl Fn() -> Option<ParameterIn>) -> Vec<Parameter> {
@@ -68,7 +68,7 @@ path_parameter!(
 macro_rules! error_responses {
     ($($status:literal $name:ident [$($header:literal)?] $description:literal,)+) => {
         $(
-            pub struct $name;
+            pub(crate) struct $name;
 
             impl IntoResponses for $name {
                 fn responses() -> BTreeMap<String, RefOr<Response>> {
@@ -97,7 +97,7 @@ error_responses! {
 }
 
 /// Completes the operations of the route table and encodes the document.
-pub fn render(operations: OpenApi) -> String {
+pub(crate) fn render(operations: OpenApi) -> String {
     let mut document = Preamble::openapi().merge_from(operations);
     for item in document.paths.paths.values_mut() {
         for change in [&mut item.post, &mut item.put, &mut item.delete].into_iter().flatten() {

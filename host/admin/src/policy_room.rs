@@ -7,14 +7,14 @@ use http::StatusCode;
 
 /// A component that is about to be stored.
 #[derive(Clone, Copy)]
-pub struct Upload<'a> {
+pub(crate) struct Upload<'a> {
     pub name: &'a str,
     pub digest: Digest,
     pub bytes: usize,
 }
 
 /// Removes as many old versions with the same name as necessary, and returns their digests.
-pub async fn make_room(state: &AdminState, upload: Upload<'_>) -> Result<Vec<String>, Problem> {
+pub(crate) async fn make_room(state: &AdminState, upload: Upload<'_>) -> Result<Vec<String>, Problem> {
     let obsolete = versions_to_remove(&*latest_view(state).await, upload).ok_or_else(|| {
         let detail = format!(
             "a cluster stores up to {MAX_POLICIES} policies with {MAX_COMPONENTS} bytes in all, remove one first"

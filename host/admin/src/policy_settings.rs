@@ -14,7 +14,7 @@ use http::StatusCode;
 
 /// What a request says about a policy's settings.
 #[derive(Clone, Copy, Default)]
-pub struct Requested<'a> {
+pub(crate) struct Requested<'a> {
     pub config: Option<&'a str>,
     pub on_failure: Option<FailureMode>,
     pub rollback_after: Option<u32>,
@@ -22,7 +22,7 @@ pub struct Requested<'a> {
 
 impl Requested<'_> {
     /// The configuration, or its default.
-    pub fn config(self, view: &View, policy: Digest) -> Result<Config, Problem> {
+    pub(crate) fn config(self, view: &View, policy: Digest) -> Result<Config, Problem> {
         if let Some(size) = self.config.map(str::len).filter(|size| *size > MAX_CONFIG) {
             let detail = format!("the configuration has {size} bytes, but the limit is {MAX_CONFIG}");
             return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
@@ -41,14 +41,19 @@ impl Requested<'_> {
     }
 
     /// The limit of faults for an automatic rollback, or its default.
-    pub fn fault_limit(self, view: &View, policy: Digest) -> Option<u32> {
+    pub(crate) fn fault_limit(self, view: &View, policy: Digest) -> Option<u32> {
         let is_inherited = is_update(view, policy) && self.on_failure != Some(FailureMode::Refuse);
         let active = view.policy(view.active_policy().policy).filter(|_| is_inherited);
         self.rollback_after.or_else(|| active?.fault_limit).filter(|faults| *faults > 0)
     }
 
     /// All settings of a policy that this node has compiled.
-    pub fn settings(self, state: &AdminState, view: &View, policy: Digest) -> Result<Settings, Problem> {
+    pub(crate) fn settings(
+        self,
+        state: &AdminState,
+        view: &View,
+        policy: Digest,
+    ) -> Result<Settings, Problem> {
         let can_refuse = state.policies.is_configurable(policy);
         let on_failure = match self.on_failure {
             Some(FailureMode::Fallback) => OnFailure::Fallback,
@@ -69,11 +74,11 @@ fn is_update(view: &View, policy: Digest) -> bool {
 }
 
 /// Fails while the cluster may contain nodes that do not support `feature`.
-pub fn require_finalized(view: &View, feature: &str) -> Result<(), Problem> {
+pub(crate) fn require_finalized(view: &View, feature: &str) -> Result<(), Problem> {
     require_version(view, V15, feature)
 }
 
-pub fn require_version(view: &View, version: u32, feature: &str) -> Result<(), Problem> {
+pub(crate) fn require_version(view: &View, version: u32, feature: &str) -> Result<(), Problem> {
     if view.version() < version {
         return Err(Problem::conflict(format!(
             "{feature} requires cluster version {version}, but the cluster is at {}: upgrade all nodes and run \
@@ -85,7 +90,7 @@ pub fn require_version(view: &View, version: u32, feature: &str) -> Result<(), P
 }
 
 /// Compiles a policy on this node and completes its settings, to try it without activating it.
-pub async fn prepare(
+pub(crate) async fn prepare(
     state: &AdminState,
     view: &View,
     policy: Digest,
@@ -102,7 +107,7 @@ pub async fn prepare(
 }
 
 /// Tests a compiled policy with a configuration.
-pub async fn validate(state: &AdminState, policy: Digest, config: &Config) -> Result<(), Problem> {
+pub(crate) async fn validate(state: &AdminState, policy: Digest, config: &Config) -> Result<(), Problem> {
     if config.is_empty() && !state.policies.is_configurable(policy) {
         return Ok(());
     }
@@ -145,7 +150,7 @@ async fn check_rules(state: &AdminState, policy: Digest, config: &Config) -> Res
 }
 
 /// A compiled policy's warnings about a configuration on the nodes that accept streams.
-pub async fn warnings(state: &AdminState, policy: Digest, config: &Config) -> Vec<String> {
+pub(crate) async fn warnings(state: &AdminState, policy: Digest, config: &Config) -> Vec<String> {
     if !state.policies.is_configurable(policy) {
         return Vec::new();
     }
@@ -180,7 +185,7 @@ fn unknown_addresses(view: &View, config: &Config) -> Vec<String> {
 }
 
 /// The settings of the active policy.
-pub fn describe(view: &View) -> PolicySettings {
+pub(crate) fn describe(view: &View) -> PolicySettings {
     let settings = view.policy_settings();
     PolicySettings {
         enforced: view.is_enforced(),
@@ -193,7 +198,7 @@ pub fn describe(view: &View) -> PolicySettings {
     }
 }
 
-pub fn failure_mode(on_failure: OnFailure) -> FailureMode {
+pub(crate) fn failure_mode(on_failure: OnFailure) -> FailureMode {
     match on_failure {
         OnFailure::Fallback => FailureMode::Fallback,
         OnFailure::Refuse => FailureMode::Refuse,

@@ -6,7 +6,7 @@ use headwater_node_metadata::{Audit, Digest, PolicyChange, View};
 use headwater_node_policy::Policies;
 
 /// A policy's display name.
-pub fn policy_name(view: &View, digest: Digest) -> String {
+pub(crate) fn policy_name(view: &View, digest: Digest) -> String {
     match view.policy(digest) {
         Some(policy) => policy.name.to_string(),
         None if digest == Digest::BUILTIN => "native".to_owned(),
@@ -15,7 +15,7 @@ pub fn policy_name(view: &View, digest: Digest) -> String {
 }
 
 /// A policy's name, version and digest prefix. Uploads often share the first two.
-pub fn policy_label(view: &View, digest: Digest) -> String {
+pub(crate) fn policy_label(view: &View, digest: Digest) -> String {
     match view.policy(digest) {
         Some(policy) => format!("{} {} ({:.12})", policy.name, policy.version, digest.to_string()),
         None => policy_name(view, digest),
@@ -23,23 +23,23 @@ pub fn policy_label(view: &View, digest: Digest) -> String {
 }
 
 /// The rollback that restored the active policy, if its successor failed a probation.
-pub fn failed_probation(view: &View) -> Option<&Audit> {
+pub(crate) fn failed_probation(view: &View) -> Option<&Audit> {
     let mut entries = view.audit().filter(|entry| entry.index == view.active_policy().index);
     entries.find(|entry| matches!(entry.change, PolicyChange::RolledBack(_)) && !entry.why.is_empty())
 }
 
 /// Why the active policy is not used for placement or routing, with the remedy. `None` if it is used for both.
-pub fn without_effect(state: &AdminState, view: &View) -> Option<String> {
+pub(crate) fn without_effect(state: &AdminState, view: &View) -> Option<String> {
     policy_problem(&state.policies, view)
 }
 
 /// Like [`without_effect`], from the policy runtime alone.
-pub fn policy_problem(policies: &Policies, view: &View) -> Option<String> {
+pub(crate) fn policy_problem(policies: &Policies, view: &View) -> Option<String> {
     placement(policies, view).or_else(|| policies.routing_is_suspended().then(|| suspension_message(view)))
 }
 
 /// Like [`without_effect`], for placement only.
-pub fn placement_problem(state: &AdminState, view: &View) -> Option<String> {
+pub(crate) fn placement_problem(state: &AdminState, view: &View) -> Option<String> {
     placement(&state.policies, view)
 }
 

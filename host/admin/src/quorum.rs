@@ -14,12 +14,12 @@ use std::time::Duration;
 const GRACE: Duration = Duration::from_secs(6);
 
 /// Refuses a change before it is proposed, so that it cannot take effect when the quorum returns.
-pub fn require(state: &AdminState) -> Result<(), Problem> {
+pub(crate) fn require(state: &AdminState) -> Result<(), Problem> {
     state.metadata.no_quorum().map_or(Ok(()), |error| Err(Problem::unavailable(error.to_string())))
 }
 
 /// Middleware that ends a change that is still waiting when the quorum is found to be lost.
-pub async fn limit_wait(
+pub(crate) async fn limit_wait(
     State(state): State<RouterState>,
     request: Request,
     next: Next,

@@ -11,19 +11,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The size of a result. Each prefix has up to 8 metric series.
-pub const MAX_PREFIXES: usize = 100;
+pub(crate) const MAX_PREFIXES: usize = 100;
 const PAGE_PREFIXES: usize = if cfg!(test) { 200 } else { 10_000 };
 
 /// What this node has counted for a prefix.
 #[derive(Clone, Copy, Default)]
-pub struct Traffic {
+pub(crate) struct Traffic {
     pub appended: u64,
     pub read: u64,
     pub readers: u64,
 }
 
 /// The use of one prefix.
-pub struct PrefixUse {
+pub(crate) struct PrefixUse {
     /// Without a trailing slash.
     pub prefix: String,
     /// The use and the limit of each resource.
@@ -33,7 +33,7 @@ pub struct PrefixUse {
 
 /// The result of a scan.
 #[derive(Default)]
-pub struct Nearest {
+pub(crate) struct Nearest {
     /// The number of prefixes with a quota, as of the last complete pass.
     pub count: u64,
     /// Nearest first.
@@ -42,7 +42,7 @@ pub struct Nearest {
 
 /// The progress of a pass over all prefixes.
 #[derive(Default)]
-pub struct QuotaScan {
+pub(crate) struct QuotaScan {
     /// The `set_on` and `first_name` of the next prefix.
     next: (String, String),
     counted: u64,
@@ -51,7 +51,7 @@ pub struct QuotaScan {
 }
 
 /// Runs the next scan, off the async workers.
-pub async fn nearest(state: &Arc<AdminState>) -> Nearest {
+pub(crate) async fn nearest(state: &Arc<AdminState>) -> Nearest {
     let view = state.metadata.view();
     let scanned = state.clone();
     if view.quotas().next().is_none() {
@@ -111,7 +111,7 @@ impl PrefixUse {
     }
 
     /// The quota of bytes or streams that is used up, unless it is 0.
-    pub fn full_resource(&self) -> Option<Resource> {
+    pub(crate) fn full_resource(&self) -> Option<Resource> {
         let stored = self.resources.iter().rev().filter(|(resource, ..)| *resource != Resource::LiveReaders);
         let mut full =
             stored.filter(|(_, used, limit)| limit.is_some_and(|limit| limit > 0 && *used >= limit));

@@ -16,7 +16,7 @@ const VACANCY_TIMEOUT: Duration = Duration::from_secs(10);
 const SWAP_TIMEOUT: Duration = MAX_RESTART_GRACE.saturating_add(VACANCY_TIMEOUT);
 
 /// Fails with the reason if the process must be restarted.
-pub fn check_health(state: &AdminState) -> Result<(), String> {
+pub(crate) fn check_health(state: &AdminState) -> Result<(), String> {
     match state.metadata.status().fatal {
         Some(error) => Err(format!("the metadata log has stopped: {error}")),
         None => Ok(()),
@@ -26,7 +26,7 @@ pub fn check_health(state: &AdminState) -> Result<(), String> {
 /// The session of a ready node, or the reason why it is not ready.
 ///
 /// A node is ready even without a quorum: open streams keep working, and no other node could do better.
-pub fn check_ready(state: &AdminState, vote_gate: &Mutex<VoteGate>) -> Result<Session, String> {
+pub(crate) fn check_ready(state: &AdminState, vote_gate: &Mutex<VoteGate>) -> Result<Session, String> {
     check_health(state)?;
     let metadata = &state.metadata;
     let phase = state.phase.borrow().clone();
@@ -64,7 +64,7 @@ fn why_not_serving(state: &AdminState, phase: &Phase) -> String {
 }
 
 /// The same checks for the client listener.
-pub fn probe_check(state: &Arc<AdminState>, vote_gate: Arc<Mutex<VoteGate>>) -> ProbeCheck {
+pub(crate) fn probe_check(state: &Arc<AdminState>, vote_gate: Arc<Mutex<VoteGate>>) -> ProbeCheck {
     // The state owns the frontend, and a process can outlive its node.
     let state = Arc::downgrade(state);
     Box::new(move |probe| match (probe, state.upgrade()) {
@@ -76,7 +76,7 @@ pub fn probe_check(state: &Arc<AdminState>, vote_gate: Arc<Mutex<VoteGate>>) -> 
 
 /// Whether this process still waits for its vote.
 #[derive(Default)]
-pub struct VoteGate {
+pub(crate) struct VoteGate {
     /// Never reset: a later change of voters must not take a node out of its load balancer.
     is_open: bool,
     waiting_since: Option<Duration>,
@@ -84,7 +84,7 @@ pub struct VoteGate {
 
 impl VoteGate {
     /// Whether the node may report that it is ready.
-    pub fn is_open(&mut self, pending: Option<PendingVote>, now: Duration) -> bool {
+    pub(crate) fn is_open(&mut self, pending: Option<PendingVote>, now: Duration) -> bool {
         self.is_open |= match pending {
             None => true,
             Some(PendingVote::Vacancy) => now >= *self.waiting_since.get_or_insert(now) + VACANCY_TIMEOUT,

@@ -21,7 +21,7 @@ const STREAMS: &str = "/admin/streams";
 type Route = UtoipaMethodRouter<RouterState>;
 
 /// All routes, grouped by how they are matched.
-pub struct RouteTable {
+pub(crate) struct RouteTable {
     /// Need no token and treat every method as GET, because health checkers vary.
     pub probes: Vec<Route>,
     /// Needs no token and is left out of the OpenAPI document.
@@ -37,12 +37,12 @@ pub struct RouteTable {
 }
 
 impl RouteTable {
-    pub fn into_openapi(self) -> OpenApi {
+    pub(crate) fn into_openapi(self) -> OpenApi {
         let routes = [self.probes, self.resources, vec![self.stream], self.stream_actions];
         routes.into_iter().flatten().fold(OpenApiRouter::default(), OpenApiRouter::routes).into_openapi()
     }
 
-    pub fn into_router(self, state: &RouterState) -> Router {
+    pub(crate) fn into_router(self, state: &RouterState) -> Router {
         let mut router = self.undocumented.into_iter().fold(Router::new(), Router::merge);
         for route in self.resources {
             let path = path(&route);
@@ -133,7 +133,7 @@ fn reject_other_methods((_, _, handlers): Route, allow: String) -> MethodRouter<
     any(reject.clone()).head(reject).merge(handlers)
 }
 
-pub async fn not_found(uri: Uri) -> Problem {
+pub(crate) async fn not_found(uri: Uri) -> Problem {
     match uri.path() {
         path if path.starts_with("/admin") => Problem::absent(format!("unknown admin API path {path}")),
         _ => Problem::absent("the admin API is under /admin; streams are on the client listener"),

@@ -15,7 +15,7 @@ use std::sync::LazyLock;
 use utoipa_axum::routes;
 
 /// Each `routes!` lists all handlers of one path.
-pub fn table() -> RouteTable {
+pub(crate) fn table() -> RouteTable {
     RouteTable {
         probes: vec![routes!(health::health), routes!(health::ready)],
         dashboard: crate::dashboard::router(),

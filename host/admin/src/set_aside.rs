@@ -3,7 +3,7 @@
 use headwater_node_admin_api::nodes::{SetAside, SetAsideGrade};
 use headwater_node_metadata::health::{Grade, Health};
 
-pub fn describe(health: Health) -> SetAside {
+pub(crate) fn describe(health: Health) -> SetAside {
     SetAside {
         grade: if health.grade >= Grade::Unfit { SetAsideGrade::Unfit } else { SetAsideGrade::Doubtful },
         evidence: health.evidence.code().to_owned(),
@@ -13,6 +13,6 @@ pub fn describe(health: Health) -> SetAside {
 }
 
 /// What the grade means for the node's streams.
-pub fn effect(grade: Grade) -> &'static str {
+pub(crate) fn effect(grade: Grade) -> &'static str {
     if grade >= Grade::Unfit { "gives up its streams" } else { "gets no new streams" }
 }

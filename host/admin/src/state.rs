@@ -57,7 +57,7 @@ pub struct AdminState {
 
 /// The listener's settings and its node. The listener starts first, so that probes work during startup.
 #[derive(Clone)]
-pub struct RouterState {
+pub(crate) struct RouterState {
     pub env: Env,
     pub token: Option<Arc<str>>,
     /// Permits only GET.
@@ -71,7 +71,7 @@ pub struct RouterState {
 }
 
 impl RouterState {
-    pub fn node(&self) -> Result<Arc<AdminState>, Problem> {
+    pub(crate) fn node(&self) -> Result<Arc<AdminState>, Problem> {
         self.node.load_full().ok_or_else(|| Problem::unavailable("the node is starting, or is standing by"))
     }
 }

@@ -4,7 +4,7 @@ use headwater_node_metadata::{NodeId, View, WalStore};
 use std::collections::BTreeMap;
 
 /// A WAL store and the sessions that depend on it.
-pub struct NeededWalStore<'a> {
+pub(crate) struct NeededWalStore<'a> {
     pub location: &'a WalStore,
     /// The nodes that write to it.
     pub nodes: Vec<NodeId>,
@@ -15,7 +15,7 @@ pub struct NeededWalStore<'a> {
 }
 
 /// In the order of their ids.
-pub fn needed(view: &View) -> Vec<NeededWalStore<'_>> {
+pub(crate) fn needed(view: &View) -> Vec<NeededWalStore<'_>> {
     let mut stores = BTreeMap::new();
     for (session, location) in view.wal_stores() {
         let unused = || NeededWalStore { location, nodes: Vec::new(), recoveries: 0, retained: 0 };

@@ -10,6 +10,8 @@
 //! - `recent`: the newest entries, in a separate WAL store
 //! - `replay`, `fence`: reading an archive and ending it
 
+#![warn(unreachable_pub)]
+
 mod archiver;
 mod audit;
 mod continuity;

@@ -177,12 +177,12 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    pub fn new(state: State) -> Replay {
+    pub(crate) fn new(state: State) -> Replay {
         Replay { state, mismatch: None }
     }
 
     /// Applies consecutive segments, which may overlap.
-    pub fn apply(mut self, segments: &[(Path, Segment)]) -> Result<Replay, ArchiveError> {
+    pub(crate) fn apply(mut self, segments: &[(Path, Segment)]) -> Result<Replay, ArchiveError> {
         for (key, segment) in segments {
             for (index, entry) in &segment.entries {
                 if let Entry::Upgrade(found) = **entry
@@ -205,7 +205,7 @@ impl Replay {
         Ok(self)
     }
 
-    pub fn finish(self) -> Result<State, ArchiveError> {
+    pub(crate) fn finish(self) -> Result<State, ArchiveError> {
         match self.mismatch {
             Some(key) => Err(ArchiveError::damaged(&key, "the replayed state does not match its digest")),
             None => Ok(self.state),

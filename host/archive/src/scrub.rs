@@ -58,7 +58,11 @@ pub(crate) struct SegmentScrub {
 
 impl SegmentScrub {
     /// Reads the next of the `needed` segments.
-    pub async fn advance(&mut self, archive: &Archive, needed: Range<u64>) -> Result<(), ArchiveError> {
+    pub(crate) async fn advance(
+        &mut self,
+        archive: &Archive,
+        needed: Range<u64>,
+    ) -> Result<(), ArchiveError> {
         let first_new = self.first_new.min(needed.end).max(needed.start);
         let next_old = self.next_old.clamp(needed.start, first_new);
         let old = (next_old..first_new).chain(needed.start..next_old).take(self.limits.old_segments);
@@ -84,7 +88,7 @@ pub(crate) struct SnapshotScrub {
 
 impl SnapshotScrub {
     /// Reads the next of a snapshot's parts.
-    pub async fn advance(&mut self, store: &Store, keys: &[Path]) -> Result<(), ArchiveError> {
+    pub(crate) async fn advance(&mut self, store: &Store, keys: &[Path]) -> Result<(), ArchiveError> {
         let (mut at, mut verifier) = self.position(keys).unwrap_or_default();
         let due = Vec::from_iter(keys[at..].iter().take(self.limits.parts).cloned());
         let mut reads =

@@ -45,17 +45,17 @@ pub(crate) struct Head {
 
 impl Segment {
     /// A segment of the entries that follow `after`.
-    pub fn new(after: u64, read: CommittedEntries, source: &ArchiveSource) -> Segment {
+    pub(crate) fn new(after: u64, read: CommittedEntries, source: &ArchiveSource) -> Segment {
         let digest = source.digest_at(read.last.index);
         Segment { after, digest, entries: read.entries, ..Segment::empty(read.last) }
     }
 
     /// A segment without entries that ends at `last`.
-    pub fn empty(last: LogPoint) -> Segment {
+    pub(crate) fn empty(last: LogPoint) -> Segment {
         Segment { after: last.index, index: last.index, term: last.term, ..Segment::default() }
     }
 
-    pub fn head(&self, number: u64, encoded_len: usize) -> Head {
+    pub(crate) fn head(&self, number: u64, encoded_len: usize) -> Head {
         Head {
             number,
             last: LogPoint { term: self.term, index: self.index },
@@ -64,11 +64,11 @@ impl Segment {
         }
     }
 
-    pub fn encode(&self, key: &Path) -> Bytes {
+    pub(crate) fn encode(&self, key: &Path) -> Bytes {
         frame(key, VERSION, &codec::encode(self))
     }
 
-    pub fn decode(key: &Path, bytes: &[u8]) -> Result<Segment, ArchiveError> {
+    pub(crate) fn decode(key: &Path, bytes: &[u8]) -> Result<Segment, ArchiveError> {
         let damaged = |reason| ArchiveError::damaged(key, reason);
         let rest = bytes.strip_prefix(MAGIC).ok_or_else(|| damaged("invalid magic number"))?;
         let (crc, rest) = rest.split_first_chunk().ok_or_else(|| damaged("truncated"))?;

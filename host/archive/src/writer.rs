@@ -29,7 +29,7 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    pub fn new(archive: Archive, metadata: Metadata) -> Writer {
+    pub(crate) fn new(archive: Archive, metadata: Metadata) -> Writer {
         Writer {
             archive,
             source: metadata.archive_source(),
@@ -42,22 +42,22 @@ impl Writer {
         }
     }
 
-    pub fn head(&self) -> Option<Head> {
+    pub(crate) fn head(&self) -> Option<Head> {
         *self.head.lock()
     }
 
-    pub fn set_head(&self, head: Option<Head>) {
+    pub(crate) fn set_head(&self, head: Option<Head>) {
         *self.head.lock() = head;
         if head.is_some() {
             *self.accepted.lock() = head;
         }
     }
 
-    pub fn accepted(&self) -> Option<Head> {
+    pub(crate) fn accepted(&self) -> Option<Head> {
         *self.accepted.lock()
     }
 
-    pub fn accept_if_later(&self, head: Head) {
+    pub(crate) fn accept_if_later(&self, head: Head) {
         let mut accepted = self.accepted.lock();
         if accepted.is_none_or(|known| known.number < head.number) {
             *accepted = Some(head);
@@ -65,26 +65,26 @@ impl Writer {
     }
 
     /// The last segment that this node knows to have existed, or else the last in the store.
-    pub async fn known_head(&self) -> Result<Option<Head>, ArchiveError> {
+    pub(crate) async fn known_head(&self) -> Result<Option<Head>, ArchiveError> {
         match self.accepted() {
             Some(head) => Ok(Some(head)),
             None => self.locate(0).await,
         }
     }
 
-    pub fn last_snapshot(&self) -> u64 {
+    pub(crate) fn last_snapshot(&self) -> u64 {
         self.last_snapshot.load(Ordering::Relaxed)
     }
 
     /// Makes the node exit, and returns the error of the write.
-    pub fn report_loss(&self, evidence: String) -> ArchiveError {
+    pub(crate) fn report_loss(&self, evidence: String) -> ArchiveError {
         let reason = format!("{evidence}, so it has gone back in time");
         self.loss.send_replace(Some(evidence));
         StoreError::Failed { what: "match the metadata".into(), reason }.into()
     }
 
     /// Archives at least up to `target` and returns the archived index. Cancellation is safe.
-    pub async fn write(&self, target: u64) -> Result<u64, ArchiveError> {
+    pub(crate) async fn write(&self, target: u64) -> Result<u64, ArchiveError> {
         // An operator may repair the archive after an error, so the head is looked up again.
         let written = self.write_unless_superseded(target).await.inspect_err(|_| self.set_head(None));
         if matches!(written, Err(ArchiveError::Damaged { .. })) {
@@ -94,7 +94,7 @@ impl Writer {
     }
 
     /// Continues the archive with a snapshot if its last segment is corrupt. Returns whether it has a new end.
-    pub async fn pass_damaged_end(&self) -> Result<bool, ArchiveError> {
+    pub(crate) async fn pass_damaged_end(&self) -> Result<bool, ArchiveError> {
         let archive = &self.archive.pinned().await?;
         // Only a listing shows that a number is taken: a proxy may return an error page for any key.
         let numbers = archive.list(LOG).await?;

@@ -15,7 +15,7 @@ const ENTRY_BYTES: usize = 256;
 type Suffix = [u8; 16];
 
 #[derive(Default)]
-pub struct Cache(RwLock<Entries>);
+pub(crate) struct Cache(RwLock<Entries>);
 
 #[derive(Default)]
 struct Entries {
@@ -24,13 +24,13 @@ struct Entries {
 }
 
 impl Cache {
-    pub fn get(&self, text: &[u8]) -> Option<Arc<Grant>> {
+    pub(crate) fn get(&self, text: &[u8]) -> Option<Arc<Grant>> {
         let entries = self.0.read();
         let (known, grant) = entries.map.get(text.last_chunk::<16>()?)?;
         is_equal(known, text).then(|| grant.clone())
     }
 
-    pub fn insert(&self, text: &[u8], grant: Arc<Grant>) {
+    pub(crate) fn insert(&self, text: &[u8], grant: Arc<Grant>) {
         let Some(suffix) = text.last_chunk() else { return };
         let prefixes: usize = grant.scope.0.iter().map(|(prefix, _)| prefix.0.len()).sum();
         let bytes = ENTRY_BYTES + text.len() + prefixes;
@@ -45,7 +45,7 @@ impl Cache {
 }
 
 /// Compares in constant time. Unlike `subtle`, this is vectorized, which matters for a JWT on the append path.
-pub fn is_equal(a: &[u8], b: &[u8]) -> bool {
+pub(crate) fn is_equal(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && black_box(a.iter().zip(b).fold(0, |difference, (a, b)| difference | (a ^ b))) == 0
 }
 

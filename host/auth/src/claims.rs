@@ -10,7 +10,7 @@ const ENTRY_MARKER: &str = "headwater:";
 
 /// Times are in seconds and may have a fraction.
 #[derive(Deserialize)]
-pub struct Claims {
+pub(crate) struct Claims {
     pub exp: f64,
     pub nbf: Option<f64>,
     pub sub: Option<Value>,
@@ -28,7 +28,7 @@ struct ScopeObject {
 
 impl Claims {
     /// Fails unless the claims are from the configured issuer and for the configured audience.
-    pub fn parse(json: &[u8], options: &JwtOptions) -> Result<Claims, String> {
+    pub(crate) fn parse(json: &[u8], options: &JwtOptions) -> Result<Claims, String> {
         let claims: Claims = serde_json::from_slice(json).map_err(|error| error.to_string())?;
         claims.require("iss", &options.issuer, "--jwt-issuer")?;
         // Cognito's access tokens have no `aud`. Where there is one, `client_id` is only the caller.
@@ -42,7 +42,7 @@ impl Claims {
     }
 
     /// The scope in the claim `name`: an object, the same as JSON text, or a list of entries.
-    pub fn scope(&self, name: &str) -> Result<Scope, String> {
+    pub(crate) fn scope(&self, name: &str) -> Result<Scope, String> {
         let object = match self.get(name) {
             None => return Ok(Scope::default()),
             Some(Value::String(text)) if text.trim_start().starts_with('{') => serde_json::from_str(text),

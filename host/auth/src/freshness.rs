@@ -26,7 +26,7 @@ const STALE_WITHOUT_STORE: &str = "cannot check the token: within --auth-max-sta
     confirm with the store that no other has replaced it; retry later. With a higher value it serves for longer, but a \
     replaced process then accepts a revoked token for as long";
 
-pub struct Freshness {
+pub(crate) struct Freshness {
     env: Env,
     max_staleness: Duration,
     is_single_node: bool,
@@ -40,7 +40,7 @@ pub struct Freshness {
 }
 
 impl Freshness {
-    pub fn new(env: Env, max_staleness: Duration, is_single_node: bool) -> Freshness {
+    pub(crate) fn new(env: Env, max_staleness: Duration, is_single_node: bool) -> Freshness {
         Freshness {
             env,
             max_staleness,
@@ -53,7 +53,7 @@ impl Freshness {
     }
 
     /// The denial for a view that is not fresh.
-    pub fn stale(&self) -> Denial {
+    pub(crate) fn stale(&self) -> Denial {
         Denial::Unavailable(if self.is_single_node { STALE_WITHOUT_STORE } else { STALE_WITHOUT_LEADER })
     }
 
@@ -66,12 +66,12 @@ impl Freshness {
     }
 
     /// Whether views from now on have every revocation that is older than the maximum staleness.
-    pub fn is_fresh(&self) -> bool {
+    pub(crate) fn is_fresh(&self) -> bool {
         millis(self.env.clock.boot()) < self.fresh_until.load(SeqCst)
     }
 
     /// Waits until the local view has everything that was committed before the call.
-    pub async fn confirm(&self) -> Result<(), Denial> {
+    pub(crate) async fn confirm(&self) -> Result<(), Denial> {
         let next = self.started.load(SeqCst) + 1;
         let mut confirmed = self.confirmed.subscribe();
         self.wanted.notify_one();
@@ -83,11 +83,11 @@ impl Freshness {
         }
     }
 
-    pub async fn confirm_if_stale(&self) -> Result<(), Denial> {
+    pub(crate) async fn confirm_if_stale(&self) -> Result<(), Denial> {
         if self.is_fresh() { Ok(()) } else { self.confirm().await }
     }
 
-    pub async fn run(&self, log: &dyn Log, confirmations: &AtomicU64) {
+    pub(crate) async fn run(&self, log: &dyn Log, confirmations: &AtomicU64) {
         let clock = &self.env.clock;
         loop {
             let number = self.started.fetch_add(1, SeqCst) + 1;

@@ -92,7 +92,7 @@ impl KeyFile {
 }
 
 /// The last key set that was loaded.
-pub struct Jwks {
+pub(crate) struct Jwks {
     env: Env,
     source: JwksSource,
     /// Empty until the first load.
@@ -117,7 +117,7 @@ struct Failure {
 }
 
 impl Jwks {
-    pub fn new(env: Env, source: JwksSource) -> Jwks {
+    pub(crate) fn new(env: Env, source: JwksSource) -> Jwks {
         Jwks {
             env,
             source,
@@ -131,7 +131,7 @@ impl Jwks {
     }
 
     /// The first load of a file, in which a set without usable keys is a mistake.
-    pub async fn load_first(&self) -> Result<()> {
+    pub(crate) async fn load_first(&self) -> Result<()> {
         self.refresh(Duration::ZERO).await?;
         if self.is_set_empty.load(Relaxed) {
             let causes: String = self.skipped.lock().iter().map(|key| format!("; {key}")).collect();
@@ -141,17 +141,17 @@ impl Jwks {
     }
 
     /// Whether this node has no key, although the issuer may have one.
-    pub fn awaits_keys(&self) -> bool {
+    pub(crate) fn awaits_keys(&self) -> bool {
         self.keys.load().is_empty() && !self.is_set_empty.load(Relaxed)
     }
 
     /// Whether valid JWTs may be refused because the keys cannot be loaded.
-    pub fn lacks_keys(&self) -> bool {
+    pub(crate) fn lacks_keys(&self) -> bool {
         self.awaits_keys() || self.failure.lock().is_some_and(|failure| failure.is_key_wanted)
     }
 
     /// Notes that a JWT has needed an unknown key. That matters only while loads fail.
-    pub fn record_unknown_key(&self) {
+    pub(crate) fn record_unknown_key(&self) {
         if let Some(failure) = self.failure.lock().as_mut() {
             failure.is_key_wanted = true;
         }
@@ -159,7 +159,7 @@ impl Jwks {
 
     /// Loads the keys unless that was attempted within `min_age`. Returns whether they changed. A failure keeps
     /// the previous keys.
-    pub async fn refresh(&self, min_age: Duration) -> Result<bool> {
+    pub(crate) async fn refresh(&self, min_age: Duration) -> Result<bool> {
         let mut attempted = self.attempted.lock().await;
         if attempted.is_some_and(|at| self.env.clock.monotonic() < at + min_age) {
             return Ok(false);

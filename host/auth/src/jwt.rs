@@ -20,7 +20,8 @@ const MAX_BYTES: usize = 16 << 10;
 const NOT_BEFORE_LEEWAY_MS: u64 = 60_000;
 
 /// No key of the set verifies the signature.
-pub const UNKNOWN_KEY: Denial = Denial::invalid("the JWT is not signed by a key of the configured issuer");
+pub(crate) const UNKNOWN_KEY: Denial =
+    Denial::invalid("the JWT is not signed by a key of the configured issuer");
 
 /// The issuer whose JWTs are accepted.
 #[derive(Clone, Debug)]
@@ -46,7 +47,12 @@ struct Header {
 }
 
 /// Checks everything except expiry. The grant has no limiter yet.
-pub fn verify(text: &str, keys: &[Arc<Key>], options: &JwtOptions, now_ms: u64) -> Result<Grant, Denial> {
+pub(crate) fn verify(
+    text: &str,
+    keys: &[Arc<Key>],
+    options: &JwtOptions,
+    now_ms: u64,
+) -> Result<Grant, Denial> {
     if text.len() > MAX_BYTES {
         return Err(Denial::invalid("the JWT is longer than 16 KiB"));
     }
@@ -97,13 +103,13 @@ fn signed_payload<'k>(text: &str, keys: &'k [Arc<Key>]) -> Result<(&'k Arc<Key>,
 }
 
 /// The claims of a text that has the form of a JWT. Anyone can write them.
-pub fn unverified_claims(text: &str) -> Option<Map<String, Value>> {
+pub(crate) fn unverified_claims(text: &str) -> Option<Map<String, Value>> {
     let payload = text.split('.').nth(1).filter(|payload| payload.len() <= MAX_BYTES)?;
     serde_json::from_slice(&URL_SAFE_NO_PAD.decode(payload).ok()?).ok()
 }
 
 /// The subject of a JWT, or else its id.
-pub fn name(claims: &Map<String, Value>) -> Option<String> {
+pub(crate) fn name(claims: &Map<String, Value>) -> Option<String> {
     match claims.get("sub").or(claims.get("jti"))? {
         Value::String(text) => Some(text.clone()),
         other => Some(other.to_string()),

@@ -18,7 +18,7 @@ const MAX_QUOTED: usize = 200;
 
 /// What a key set document lists.
 #[derive(Default)]
-pub struct KeySet {
+pub(crate) struct KeySet {
     pub keys: Vec<Key>,
     /// Names each key that cannot be used, with the cause.
     pub skipped: Vec<String>,
@@ -26,7 +26,7 @@ pub struct KeySet {
 
 impl KeySet {
     /// Fails only if the document is no key set. One without usable keys is valid.
-    pub fn parse(bytes: &[u8]) -> Result<KeySet> {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<KeySet> {
         const EXPECTED: &str = r#"expected a JSON Web Key Set in UTF-8, such as {"keys": [...]}"#;
         let document: Value = serde_json::from_slice(strip_bom(bytes)).context(EXPECTED)?;
         let listed: &[Value] = match (document.get("keys"), document["jwks_uri"].as_str()) {
@@ -52,7 +52,7 @@ impl KeySet {
 }
 
 /// A public key of the issuer.
-pub struct Key {
+pub(crate) struct Key {
     pub jwk: Jwk,
     pub decoding: DecodingKey,
 }
@@ -77,12 +77,12 @@ impl Key {
     }
 
     /// Identifies the key material, whatever its id or its place in the set (RFC 7638).
-    pub fn thumbprint(&self) -> String {
+    pub(crate) fn thumbprint(&self) -> String {
         self.jwk.thumbprint(ThumbprintHash::SHA256).unwrap_or_else(|_| json!(self.jwk.algorithm).to_string())
     }
 
     /// Whether it may have signed a JWT with this algorithm and key id.
-    pub fn matches(&self, algorithm: Algorithm, id: Option<&str>) -> bool {
+    pub(crate) fn matches(&self, algorithm: Algorithm, id: Option<&str>) -> bool {
         let common = &self.jwk.common;
         self.decoding.family() == algorithm.family()
             && common.key_algorithm.is_none_or(|own| own == algorithm.into())

@@ -8,6 +8,8 @@
 //! - `cache`, `rate`: verified credentials and rate limits
 //! - `refusals`, `identity`: the log of refused requests, and how it names their credentials
 
+#![warn(unreachable_pub)]
+
 mod algorithm;
 mod app_token;
 mod authenticator;

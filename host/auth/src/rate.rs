@@ -15,7 +15,7 @@ use std::time::Duration;
 const BURST: Duration = Duration::from_secs(1);
 
 /// The usage of one holder.
-pub struct Limiter {
+pub(crate) struct Limiter {
     limits: RateLimits,
     paid: Mutex<Paid>,
 }
@@ -29,12 +29,12 @@ struct Paid {
 
 impl Limiter {
     /// Counts a request, or returns how long it has to wait.
-    pub fn admit(&self, now: Duration) -> Result<(), Duration> {
+    pub(crate) fn admit(&self, now: Duration) -> Result<(), Duration> {
         self.count_request(now, true)
     }
 
     /// Like [`Limiter::admit`], whatever the debt of bytes.
-    pub fn admit_despite_debt(&self, now: Duration) -> Result<(), Duration> {
+    pub(crate) fn admit_despite_debt(&self, now: Duration) -> Result<(), Duration> {
         self.count_request(now, false)
     }
 
@@ -52,14 +52,14 @@ impl Limiter {
     }
 
     /// Counts bytes. Returns how long to pause before transferring more.
-    pub fn charge(&self, bytes: usize, now: Duration) -> Duration {
+    pub(crate) fn charge(&self, bytes: usize, now: Duration) -> Duration {
         let Some(rate) = self.limits.bytes else { return Duration::ZERO };
         let mut paid = self.paid.lock();
         paid.bytes = paid.bytes.max(now).saturating_add(cost(bytes as u64, rate));
         paid.bytes.saturating_sub(now + BURST)
     }
 
-    pub fn time_for(&self, bytes: u64) -> Option<Duration> {
+    pub(crate) fn time_for(&self, bytes: u64) -> Option<Duration> {
         self.limits.bytes.map(|rate| cost(bytes, rate))
     }
 }
@@ -70,16 +70,16 @@ fn cost(units: u64, rate: NonZeroU64) -> Duration {
 
 /// The limiters of a node. All credentials of a holder share one.
 #[derive(Default)]
-pub struct Limiters(Mutex<BTreeMap<Holder, Arc<Limiter>>>);
+pub(crate) struct Limiters(Mutex<BTreeMap<Holder, Arc<Limiter>>>);
 
 impl Limiters {
-    pub fn get(&self, holder: Holder, limits: RateLimits) -> Option<Arc<Limiter>> {
+    pub(crate) fn get(&self, holder: Holder, limits: RateLimits) -> Option<Arc<Limiter>> {
         let new = || Arc::new(Limiter { limits, paid: Mutex::default() });
         (limits != RateLimits::default()).then(|| self.0.lock().entry(holder).or_insert_with(new).clone())
     }
 
     /// Drops those that are unused and have no debt.
-    pub fn prune(&self, now: Duration) {
+    pub(crate) fn prune(&self, now: Duration) {
         self.0.lock().retain(|_, limiter| {
             Arc::strong_count(limiter) > 1 || {
                 let paid = limiter.paid.lock();

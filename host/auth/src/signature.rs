@@ -36,7 +36,7 @@ pub(crate) struct Claims {
 
 impl Claims {
     /// Reads the claims without verifying them.
-    pub fn parse(signature: &str) -> Option<Claims> {
+    pub(crate) fn parse(signature: &str) -> Option<Claims> {
         let mut fields = signature.split('.');
         let key = fields.next()?.parse().ok()?;
         let expires_ms = fields.next()?.parse().ok()?;
@@ -50,7 +50,7 @@ impl Claims {
         Some(Claims { key, expires_ms, holder })
     }
 
-    pub fn sign(&self, key: &UrlKey, app_token: Option<AppToken>, name: &str) -> String {
+    pub(crate) fn sign(&self, key: &UrlKey, app_token: Option<AppToken>, name: &str) -> String {
         let (kind, id) = match self.holder {
             Holder::Token(id) => ('t', id.0),
             Holder::Subject(hash) => ('s', hash),
@@ -66,7 +66,7 @@ impl Claims {
     }
 
     /// A signature of the app token is valid only while the value that made it is one of `app_tokens`.
-    pub fn verify(&self, key: &UrlKey, app_tokens: &[AppToken], name: &str, signature: &str) -> bool {
+    pub(crate) fn verify(&self, key: &UrlKey, app_tokens: &[AppToken], name: &str, signature: &str) -> bool {
         match self.holder {
             Holder::App => app_tokens
                 .iter()

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use std::net::SocketAddr;
 
 /// Resolves a stream's name or URL to a node and a name. A URL overrides `default_node`.
-pub fn locate_stream<'a>(text: &'a str, default_node: &'a str) -> Result<(&'a str, &'a str)> {
+pub(crate) fn locate_stream<'a>(text: &'a str, default_node: &'a str) -> Result<(&'a str, &'a str)> {
     let Some((node, name)) = split_url(text) else { return Ok((default_node, text)) };
     ensure!(!text.contains(['?', '#']), "`{text}` has a query or fragment: use flags such as --offset");
     ensure!(name.len() > 1, "`{text}` names no stream: add its path");
@@ -12,7 +12,7 @@ pub fn locate_stream<'a>(text: &'a str, default_node: &'a str) -> Result<(&'a st
 }
 
 /// Parses a stream name for an admin command, which could otherwise act on another cluster than a URL names.
-pub fn stream_path(text: &str) -> Result<String> {
+pub(crate) fn stream_path(text: &str) -> Result<String> {
     ensure!(
         split_url(text).is_none(),
         "this command uses the admin API: pass only the path, and --admin URL"
@@ -21,7 +21,7 @@ pub fn stream_path(text: &str) -> Result<String> {
 }
 
 /// Splits a URL before its path, which is not normalized. Returns `None` for a plain name.
-pub fn split_url(text: &str) -> Option<(&str, &str)> {
+pub(crate) fn split_url(text: &str) -> Option<(&str, &str)> {
     let is_scheme = |text: &str| text.eq_ignore_ascii_case("http") || text.eq_ignore_ascii_case("https");
     let after_scheme = text.split_once("://").filter(|(scheme, _)| is_scheme(scheme)).map(|(_, rest)| rest);
     let path = after_scheme.unwrap_or(text).trim_start_matches(|c| c != '/');

@@ -11,7 +11,7 @@ use headwater_node_server::config::ConfigError;
 use headwater_node_server::secret::Variables;
 
 #[derive(Args, Clone, Debug)]
-pub struct AnyApiFlags {
+pub(crate) struct AnyApiFlags {
     // First, because parsing the other fields consumes their matches.
     #[command(flatten)]
     sources: Sources,
@@ -24,17 +24,17 @@ pub struct AnyApiFlags {
 }
 
 /// A client for the API that the flags select.
-pub enum Api {
+pub(crate) enum Api {
     Admin(Box<AdminClient>),
     Streams(Client),
 }
 
 impl AnyApiFlags {
-    pub fn json(&self) -> bool {
+    pub(crate) fn json(&self) -> bool {
         self.admin.json
     }
 
-    pub fn connect(self, env: Env) -> anyhow::Result<Api> {
+    pub(crate) fn connect(self, env: Env) -> anyhow::Result<Api> {
         let AnyApiFlags { sources, node, admin } = self;
         let is_flag = |source| source == Some(ValueSource::CommandLine);
         if is_flag(sources.node) && is_flag(sources.admin) {

@@ -59,7 +59,7 @@ pub(crate) struct AdminFlags {
 
 impl AdminFlags {
     /// Creates a client and reads the files that the flags name.
-    pub fn client(&self, env: Env) -> anyhow::Result<AdminClient> {
+    pub(crate) fn client(&self, env: Env) -> anyhow::Result<AdminClient> {
         let roots = self.ca.roots(&env)?;
         AdminClient::new(env, &self.url, self.token_file.as_deref(), roots)
     }

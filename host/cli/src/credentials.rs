@@ -17,27 +17,27 @@ const MIN_TOKEN_LENGTH: usize = 16;
 
 /// The CAs to trust.
 #[derive(Args, Clone, Debug)]
-pub struct CaArgs {
+pub(crate) struct CaArgs {
     /// PEM file with the CA certificates to trust for https:// URLs, instead of the system's.
     #[arg(long, env = "HEADWATER_CA_FILE", value_name = "FILE", global = true)]
     ca_file: Option<PathBuf>,
 }
 
 impl CaArgs {
-    pub fn roots(&self, env: &Env) -> Result<Roots> {
+    pub(crate) fn roots(&self, env: &Env) -> Result<Roots> {
         self.ca_file.as_deref().map_or_else(|| Ok(Roots::default()), |file| read_roots(env, file))
     }
 }
 
 /// Reads a file of CA certificates.
-pub fn read_roots(env: &Env, file: &Path) -> Result<Roots> {
+pub(crate) fn read_roots(env: &Env, file: &Path) -> Result<Roots> {
     Roots::from_pem(read_text(env, file)?.as_bytes())
         .with_context(|| format!("cannot use {}", file.display()))
 }
 
 /// The flags for connecting to a client listener.
 #[derive(Args, Clone, Debug)]
-pub struct Credentials {
+pub(crate) struct Credentials {
     /// File containing the bearer token for streams, read again when the token is rejected. Defaults to the token
     /// in HEADWATER_TOKEN.
     #[arg(long, value_name = "FILE")]
@@ -48,13 +48,13 @@ pub struct Credentials {
 
 impl Credentials {
     /// The stream token, which has no value if none was given.
-    pub fn token(&self, env: &Env) -> Result<Token> {
+    pub(crate) fn token(&self, env: &Env) -> Result<Token> {
         stream_token(env, self.token_file.as_deref(), TOKEN_VARIABLE)
     }
 }
 
 /// The token in a file, or else in a variable.
-pub fn stream_token(env: &Env, file: Option<&Path>, variable: &str) -> Result<Token> {
+pub(crate) fn stream_token(env: &Env, file: Option<&Path>, variable: &str) -> Result<Token> {
     if let Some(file) = file {
         return file_token(env, file, |text| Ok(bearer(text.trim_start_matches('\u{feff}'))?));
     }
@@ -62,7 +62,7 @@ pub fn stream_token(env: &Env, file: Option<&Path>, variable: &str) -> Result<To
 }
 
 /// The token in a variable. It has no value if that is unset.
-pub fn variable_token(variable: &str) -> Result<Token> {
+pub(crate) fn variable_token(variable: &str) -> Result<Token> {
     let token = Token::default();
     if let Some(text) = read_variable(variable) {
         token.set(bearer(&text).with_context(|| format!("cannot use {variable}"))?);
@@ -71,7 +71,7 @@ pub fn variable_token(variable: &str) -> Result<Token> {
 }
 
 /// Reads a token from a file now, and again whenever a server rejects it.
-pub fn file_token(env: &Env, file: &Path, parse: fn(&str) -> Result<HeaderValue>) -> Result<Token> {
+pub(crate) fn file_token(env: &Env, file: &Path, parse: fn(&str) -> Result<HeaderValue>) -> Result<Token> {
     let token = Token::default();
     token.set(read_token(env, file, parse)?);
     let env = env.clone();
@@ -89,12 +89,12 @@ fn read_token(env: &Env, file: &Path, parse: fn(&str) -> Result<HeaderValue>) ->
 }
 
 /// The value of `HEADWATER_TOKEN`, unless it is empty.
-pub fn token_variable() -> Option<String> {
+pub(crate) fn token_variable() -> Option<String> {
     read_variable(TOKEN_VARIABLE)
 }
 
 /// The names of the variables whose value is `token`.
-pub fn variables_with_token(token: &Token) -> Vec<OsString> {
+pub(crate) fn variables_with_token(token: &Token) -> Vec<OsString> {
     let mut names = Vec::new();
     let Some(token) = token.current() else { return names };
     for (name, value) in std::env::vars_os() {

@@ -2,6 +2,8 @@
 //!
 //! Commands write data to stdout and diagnostics to stderr.
 
+#![warn(unreachable_pub)]
+
 /// Like `eprintln!`, but hides credentials, and drops the line instead of panicking if stderr is closed or full.
 macro_rules! note {
     ($($text:tt)*) => {

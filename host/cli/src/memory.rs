@@ -11,7 +11,7 @@ const INTERVAL_WITH_LIMIT: Duration = Duration::from_millis(100);
 
 /// Each thread has a heap of its own, whose free pages only that thread can release. The pool uses its threads in
 /// turn, so with a long time even a few jobs a second would keep all threads of a burst alive.
-pub const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(250);
+pub(crate) const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(250);
 
 /// While a node uses over a quarter of its limit, its threads release their free pages this often.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(5);
@@ -20,7 +20,7 @@ const RELEASE_INTERVAL: Duration = Duration::from_secs(5);
 static ROUND: AtomicU64 = AtomicU64::new(0);
 
 /// Releases the free pages of this thread's heap, once in each round.
-pub fn release_thread_heap() {
+pub(crate) fn release_thread_heap() {
     thread_local!(static RELEASED: Cell<u64> = const { Cell::new(0) });
     let round = ROUND.load(Relaxed);
     if RELEASED.replace(round) != round {
@@ -29,7 +29,7 @@ pub fn release_thread_heap() {
 }
 
 /// Sizes the compiler, then returns free pages to the system in the background.
-pub fn manage(env: &Env, limit: Option<u64>) {
+pub(crate) fn manage(env: &Env, limit: Option<u64>) {
     if let Some(limit) = limit {
         // The compiler is a child process, so it counts against the same control group.
         headwater_node_policy::limit_compiler_memory(limit / 2);

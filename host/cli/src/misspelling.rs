@@ -28,7 +28,7 @@ const DESCRIPTIONS: [&str; 9] =
 const LONG_NAME: usize = 8;
 
 /// Checks the environment of this process for the command in `arguments`.
-pub fn check(cli: &Command, arguments: &[OsString]) -> Result<()> {
+pub(crate) fn check(cli: &Command, arguments: &[OsString]) -> Result<()> {
     let Some(command) = arguments.get(1).and_then(|name| cli.find_subcommand(name)) else { return Ok(()) };
     let given: BTreeSet<String> =
         std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()).collect();

@@ -10,31 +10,31 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const URL: &str = "http://node:4437";
 
-pub struct MockServer {
+pub(crate) struct MockServer {
     world: World,
     listener: Box<dyn Listener>,
 }
 
 impl MockServer {
     /// Listens at [`URL`].
-    pub async fn start() -> MockServer {
+    pub(crate) async fn start() -> MockServer {
         let world = World::new(1);
         let listener = world.env("node").net.bind(SocketAddr::from(([0, 0, 0, 0], 4437))).await.unwrap();
         MockServer { world, listener }
     }
 
-    pub fn admin_client(&self) -> AdminClient {
+    pub(crate) fn admin_client(&self) -> AdminClient {
         AdminClient::new(self.client_env(), URL, None, Roots::default()).unwrap()
     }
 
-    pub fn client_env(&self) -> Env {
+    pub(crate) fn client_env(&self) -> Env {
         self.world.env("client")
     }
 
     /// Serves one request and returns its head. `head` is a status, optionally followed by headers.
     ///
     /// A client's search for `--public-admin` does not count, and gets 404 as from an admin listener.
-    pub async fn respond(&self, head: &str, body: &str) -> String {
+    pub(crate) async fn respond(&self, head: &str, body: &str) -> String {
         loop {
             let (connection, request) = self.accept().await;
             if !request.starts_with("GET /__ds/admin/access ") {
@@ -46,7 +46,7 @@ impl MockServer {
     }
 
     /// Returns the next connection and the head of its request.
-    pub async fn accept(&self) -> (Box<dyn Connection>, String) {
+    pub(crate) async fn accept(&self) -> (Box<dyn Connection>, String) {
         let (mut connection, _) = self.listener.accept().await.unwrap();
         let mut request = Vec::new();
         while !request.ends_with(b"\r\n\r\n") {
@@ -55,12 +55,12 @@ impl MockServer {
         (connection, String::from_utf8(request).unwrap())
     }
 
-    pub async fn respond_json(&self, body: &Value) -> String {
+    pub(crate) async fn respond_json(&self, body: &Value) -> String {
         self.respond("200 OK", &body.to_string()).await
     }
 }
 
-pub async fn write_response(mut connection: Box<dyn Connection>, head: &str, body: &str) {
+pub(crate) async fn write_response(mut connection: Box<dyn Connection>, head: &str, body: &str) {
     let response = format!("HTTP/1.1 {head}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
     connection.write_all(response.as_bytes()).await.unwrap();
 }

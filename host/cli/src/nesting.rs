@@ -18,7 +18,11 @@ const OVERLAY: i128 = 0x794c_7630;
 /// Fails if a backup's destination is below the store of any cluster. Creates nothing.
 ///
 /// Credentials are often limited to a prefix, so a parent that cannot be read counts as no store.
-pub async fn refuse_enclosing_store(url: &str, env: &Env, settings: &[(String, String)]) -> Result<()> {
+pub(crate) async fn refuse_enclosing_store(
+    url: &str,
+    env: &Env,
+    settings: &[(String, String)],
+) -> Result<()> {
     let Ok(mut url) = Url::parse(url) else { return Ok(()) };
     let mut parents = Vec::new();
     if let Some(directory) = directory_of(&url) {
@@ -46,7 +50,11 @@ pub async fn refuse_enclosing_store(url: &str, env: &Env, settings: &[(String, S
 }
 
 /// Fails if `source`, which was opened from `source_url`, is below a backup's destination.
-pub async fn refuse_enclosed_source(source: &Store, source_url: &str, destination: &Store) -> Result<()> {
+pub(crate) async fn refuse_enclosed_source(
+    source: &Store,
+    source_url: &str,
+    destination: &Store,
+) -> Result<()> {
     // The backup itself reports a source that cannot be read.
     let (Ok(url), Ok(Some(cluster))) = (Url::parse(source_url), source.cluster_id().await) else {
         return Ok(());
@@ -61,7 +69,12 @@ pub async fn refuse_enclosed_source(source: &Store, source_url: &str, destinatio
 }
 
 /// Fails if `flag` names a new store that would be lost with the data directory, or with the container of `--single`.
-pub fn check_new_store(flag: &str, url: &str, data: &Path, is_single: bool) -> Result<(), ConfigError> {
+pub(crate) fn check_new_store(
+    flag: &str,
+    url: &str,
+    data: &Path,
+    is_single: bool,
+) -> Result<(), ConfigError> {
     let Some(store) = real_directory(url).filter(|store| is_new(store)) else { return Ok(()) };
     let cause = if store.starts_with(resolve(data)) {
         format!(
@@ -80,7 +93,7 @@ pub fn check_new_store(flag: &str, url: &str, data: &Path, is_single: bool) -> R
 }
 
 /// A warning if a store is a data directory or lies below it. Earlier releases have created such stores.
-pub fn data_directory_warning(store_url: &str, data: &Path) -> Option<String> {
+pub(crate) fn data_directory_warning(store_url: &str, data: &Path) -> Option<String> {
     let store = real_directory(store_url).filter(|store| store.starts_with(resolve(data)))?;
     Some(format!(
         "the store {} is inside the data directory {}, so do not delete or empty that directory. Where a repair needs \
@@ -91,7 +104,7 @@ pub fn data_directory_warning(store_url: &str, data: &Path) -> Option<String> {
 }
 
 /// Adds a [`data_directory_warning`] to an error whose remedy is an empty data directory.
-pub fn spare_store(error: Error, warning: Option<String>) -> Error {
+pub(crate) fn spare_store(error: Error, warning: Option<String>) -> Error {
     let message = format!("{error:#}");
     match warning {
         Some(warning) if message.contains("empty") => anyhow!("{message}. Caution: {warning}"),
@@ -115,7 +128,7 @@ fn real_directory(url: &str) -> Option<PathBuf> {
 }
 
 /// The directory of a `file://` store.
-pub fn directory_of(url: &Url) -> Option<PathBuf> {
+pub(crate) fn directory_of(url: &Url) -> Option<PathBuf> {
     url.to_file_path().ok().filter(|_| url.scheme() == "file")
 }
 

@@ -6,7 +6,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 const SEGMENT_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
 /// The path of a stream: adds a missing leading slash and escapes characters that a path cannot contain.
-pub fn stream(name: &str) -> String {
+pub(crate) fn stream(name: &str) -> String {
     let slash = if name.starts_with('/') { "" } else { "/" };
     let mut path = slash.to_owned();
     let mut rest = name;
@@ -23,7 +23,7 @@ pub fn stream(name: &str) -> String {
 ///
 /// Cluster version 14 stores raw `ü` and `%C3%BC` as different names, so the former is shown as `%u{FC}`. No
 /// valid name contains `%u`.
-pub fn display(name: &str) -> String {
+pub(crate) fn display(name: &str) -> String {
     let mut text = String::with_capacity(name.len());
     for character in name.chars() {
         match character.is_ascii_graphic() && character != '"' {
@@ -42,17 +42,17 @@ fn split_at_raw(name: &str) -> Option<(&str, char, &str)> {
 }
 
 /// The admin API path of a stream.
-pub fn admin_stream(name: &str) -> String {
+pub(crate) fn admin_stream(name: &str) -> String {
     format!("/admin/streams{}", stream(name))
 }
 
 /// The admin API path of a node.
-pub fn admin_node(id: u64) -> String {
+pub(crate) fn admin_node(id: u64) -> String {
     format!("/admin/nodes/{id}")
 }
 
 /// The admin API path of a policy, given its name, digest or digest prefix.
-pub fn admin_policy(policy: &str) -> String {
+pub(crate) fn admin_policy(policy: &str) -> String {
     format!("/admin/policies/{}", utf8_percent_encode(policy, SEGMENT_ESCAPES))
 }
 

@@ -5,7 +5,7 @@ use headwater_client::{Error, ErrorKind};
 use std::io;
 
 /// Explains the failure of a stream command.
-pub fn stream(error: anyhow::Error) -> anyhow::Error {
+pub(crate) fn stream(error: anyhow::Error) -> anyhow::Error {
     let Some(cause) = error.downcast_ref::<Error>() else { return error };
     let remedy = match (cause.kind(), cause.earliest_offset()) {
         (_, Some(offset)) => format!(": resume with --offset {offset}"),
@@ -18,7 +18,7 @@ pub fn stream(error: anyhow::Error) -> anyhow::Error {
 }
 
 /// Explains a failure to reach the admin API. Callers can downcast a failed connect to its I/O error.
-pub fn admin(error: &Error) -> anyhow::Error {
+pub(crate) fn admin(error: &Error) -> anyhow::Error {
     let message = format!("{error}{}", for_node(error, "--admin"));
     match error.io_kind() {
         Some(kind) => io::Error::new(kind, message).into(),
@@ -27,12 +27,12 @@ pub fn admin(error: &Error) -> anyhow::Error {
 }
 
 /// Explains a failure to connect to any server.
-pub fn connection(error: &Error) -> anyhow::Error {
+pub(crate) fn connection(error: &Error) -> anyhow::Error {
     anyhow!("{error}{}", for_certificate(error))
 }
 
 /// Explains a failure to reach a node with `headwater probe`.
-pub fn probe(error: &Error) -> anyhow::Error {
+pub(crate) fn probe(error: &Error) -> anyhow::Error {
     if error.is_first_refusal() {
         return anyhow!("{error}; if the node listens elsewhere, select it with --url URL");
     }

@@ -33,7 +33,7 @@ fn names_secret_file(variable: &str) -> bool {
 }
 
 /// Hides the credentials that `message` quotes from the arguments and variables of this process.
-pub fn hide(message: &str) -> String {
+pub(crate) fn hide(message: &str) -> String {
     let mut message = message.to_owned();
     for secret in MISPLACED.iter() {
         message = message.replace(secret, "***");
@@ -42,17 +42,17 @@ pub fn hide(message: &str) -> String {
 }
 
 /// Hides the credentials that `message` quotes from `value`.
-pub fn hide_value(message: &str, value: &str) -> String {
+pub(crate) fn hide_value(message: &str, value: &str) -> String {
     hide_all(message, &sensitive_parts(value))
 }
 
 /// The error of a store that a flag has rejected. Unlike clap's, it does not quote the value.
-pub fn store_error(error: &clap::Error) -> Option<&StoreError> {
+pub(crate) fn store_error(error: &clap::Error) -> Option<&StoreError> {
     error.source()?.source()?.downcast_ref()
 }
 
 /// Hides the values in an unexpected argument. It may be a connection string without its flag or its quotes.
-pub fn hide_unexpected(mut error: clap::Error) -> clap::Error {
+pub(crate) fn hide_unexpected(mut error: clap::Error) -> clap::Error {
     let context = match error.kind() {
         ErrorKind::UnknownArgument => ContextKind::InvalidArg,
         ErrorKind::InvalidSubcommand => ContextKind::InvalidSubcommand,

@@ -9,7 +9,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 /// `timeout`, `sudo` and other wrappers can deliver one signal twice. That is not a request to skip the shutdown.
-pub const DUPLICATE_WINDOW: Duration = Duration::from_millis(250);
+pub(crate) const DUPLICATE_WINDOW: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy)]
 enum Effect {
@@ -21,12 +21,12 @@ enum Effect {
 }
 
 /// Like [`handle_signals`], and reports on stderr.
-pub fn stop_signal() -> impl Future<Output = ()> {
+pub(crate) fn stop_signal() -> impl Future<Output = ()> {
     handle_signals(|message| note!("{message}"))
 }
 
 /// Handles signals from now on and passes a line about each to `log`. Resolves when one requests a shutdown.
-pub fn handle_signals(log: fn(&str)) -> impl Future<Output = ()> {
+pub(crate) fn handle_signals(log: fn(&str)) -> impl Future<Output = ()> {
     let mut signals = signals();
     let stop = CancellationToken::new();
     let clock = Env::real().clock;
@@ -72,14 +72,14 @@ fn signals() -> impl Stream<Item = (&'static str, Effect)> + Unpin {
 }
 
 /// False under `nohup`, which redirects stdout and stderr, and on Linux also stdin.
-pub fn has_terminal() -> bool {
+pub(crate) fn has_terminal() -> bool {
     std::io::stdout().is_terminal()
         || std::io::stderr().is_terminal()
         || (cfg!(target_os = "linux") && std::io::stdin().is_terminal())
 }
 
 /// Resolves when stdin is closed.
-pub async fn stdin_closed() {
+pub(crate) async fn stdin_closed() {
     let mut stdin = tokio::io::stdin();
     let mut buffer = [0; 64];
     while matches!(stdin.read(&mut buffer).await, Ok(n) if n > 0) {}

@@ -12,14 +12,14 @@ use std::path::{Path, PathBuf};
 use url::Url;
 
 /// A warning for a command that is about to write to this store, WAL store or backup.
-pub fn warning(url: &str) -> Option<String> {
+pub(crate) fn warning(url: &str) -> Option<String> {
     let directory = directory(url)?;
     let owner = owner(&directory)?;
     describe(&directory, owner, current_user())
 }
 
 /// A warning for a backup. The first one to a directory is compared with its source, whose nodes may need it.
-pub fn backup_warning(source_url: &str, destination_url: &str) -> Option<String> {
+pub(crate) fn backup_warning(source_url: &str, destination_url: &str) -> Option<String> {
     let destination = directory(destination_url)?;
     let owner = owner(&destination).or_else(|| owner(&directory(source_url)?))?;
     describe(&destination, owner, current_user())

@@ -15,7 +15,7 @@ use headwater_node_server::config::ConfigError;
 const PATH: &str = "/admin/tokens";
 
 #[derive(Args)]
-pub struct TokenArgs {
+pub(crate) struct TokenArgs {
     #[command(subcommand)]
     command: TokenCommand,
     #[command(flatten)]
@@ -63,7 +63,7 @@ struct CreateArgs {
     byte_rate: Option<u64>,
 }
 
-pub async fn run(TokenArgs { command, admin }: TokenArgs, env: Env) -> anyhow::Result<Exit> {
+pub(crate) async fn run(TokenArgs { command, admin }: TokenArgs, env: Env) -> anyhow::Result<Exit> {
     let client = admin.client(env)?;
     let body = match &command {
         TokenCommand::Create(args) => client.submit(PATH, &args.request()).await?,

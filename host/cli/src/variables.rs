@@ -16,7 +16,7 @@ const SERVER_NAMES: [&str; 3] = ["FLY_PRIVATE_IP", "PORT", "TMPDIR"];
 const PROXY_NAMES: [&str; 4] = ["ALL_PROXY", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"];
 
 /// A warning for each variable whose value is in quotes.
-pub fn quoted() -> Vec<String> {
+pub(crate) fn quoted() -> Vec<String> {
     let mut warnings = Vec::new();
     for (name, value) in relevant() {
         if unquote(&value).is_some() {
@@ -30,7 +30,7 @@ pub fn quoted() -> Vec<String> {
 }
 
 /// A warning for each variable that is empty.
-pub fn empty() -> Vec<String> {
+pub(crate) fn empty() -> Vec<String> {
     let mut warnings = Vec::new();
     for (name, value) in relevant() {
         let is_customary = is_proxy(&name) || name == "AWS_PAGER";
@@ -42,19 +42,19 @@ pub fn empty() -> Vec<String> {
 }
 
 /// The warnings of both kinds.
-pub fn all() -> Vec<String> {
+pub(crate) fn all() -> Vec<String> {
     [quoted(), empty()].concat()
 }
 
 /// Prints warnings to stderr.
-pub fn print(warnings: &[String]) {
+pub(crate) fn print(warnings: &[String]) {
     for warning in warnings {
         crate::output::warning(warning);
     }
 }
 
 /// The variable that has supplied the value which `error` rejects. clap names only the flag.
-pub fn rejected(mut command: &Command, arguments: &[OsString], error: &clap::Error) -> Option<String> {
+pub(crate) fn rejected(mut command: &Command, arguments: &[OsString], error: &clap::Error) -> Option<String> {
     if !matches!(error.kind(), ErrorKind::InvalidValue | ErrorKind::ValueValidation) {
         return None;
     }
@@ -104,7 +104,7 @@ fn is_proxy(name: &str) -> bool {
 }
 
 /// The text between the quotes that enclose a value. A comment may follow them, which Docker keeps too.
-pub fn unquote(value: &str) -> Option<&str> {
+pub(crate) fn unquote(value: &str) -> Option<&str> {
     QUOTES.into_iter().find_map(|(open, close)| {
         let (inner, rest) = value.trim().strip_prefix(open)?.rsplit_once(close)?;
         (rest.is_empty() || rest.trim_start().starts_with('#')).then_some(inner)

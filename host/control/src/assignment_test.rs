@@ -13,15 +13,19 @@ use headwater_node_peer::ClusterTraffic;
 use headwater_node_stream::StreamLoad;
 use std::collections::BTreeMap;
 
+fn moves_of(plan: planner::Plan) -> Vec<Move> {
+    plan.steps.into_iter().map(|step| step.transfer).collect()
+}
+
 /// Up to `limit` transfers of a drain.
 fn away(view: &View, node: NodeId, placement: &dyn Placement, limit: usize) -> Vec<Move> {
     let streams = planner::open_streams(view, node).map(|it| it.id);
-    planner::drain(view, node, placement, &ClusterTraffic::default(), streams, limit).into_moves()
+    moves_of(planner::drain(view, node, placement, &ClusterTraffic::default(), streams, limit))
 }
 
 fn rebalance(view: &View, placement: &dyn Placement, busy: &BTreeMap<StreamId, StreamLoad>) -> Vec<Move> {
     let options = Options { busy, traffic: &ClusterTraffic::default(), damping: None, has_time: &|| true };
-    planner::rebalance(view, placement, &options).into_moves()
+    moves_of(planner::rebalance(view, placement, &options))
 }
 
 /// A policy implemented by a closure.

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use tokio::task::JoinSet;
 
 /// Runs until cancelled.
-pub async fn run(controller: Arc<Controller>) {
+pub(crate) async fn run(controller: Arc<Controller>) {
     let mut rebalancer = Rebalancer::default();
     let mut transfers = JoinSet::new();
     loop {

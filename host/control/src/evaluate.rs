@@ -80,7 +80,7 @@ pub(crate) struct Topology {
 }
 
 impl Topology {
-    pub fn of(view: &View) -> Topology {
+    pub(crate) fn of(view: &View) -> Topology {
         let candidates = view.candidates(Default::default());
         let candidates = candidates.iter().map(|it| (view.session_of(it.id), it.slots)).collect();
         Topology { constraints_index: view.constraints_index(), candidates }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// How long an unlinked object is kept, so that earlier reads can finish.
-pub const GRACE_PERIOD: Duration = Duration::from_secs(60);
+pub(crate) const GRACE_PERIOD: Duration = Duration::from_secs(60);
 /// Maximum objects per command.
 const BATCH_SIZE: usize = 500;
 /// Maximum objects in their grace period. Further ones wait for their turn.
@@ -50,7 +50,7 @@ impl Waiting {
 }
 
 /// Collects garbage until cancelled.
-pub async fn run(controller: Arc<Controller>) {
+pub(crate) async fn run(controller: Arc<Controller>) {
     let Controller { env, metadata, collection, .. } = &*controller;
     let mut waiting = Waiting::default();
     loop {
@@ -72,7 +72,7 @@ pub async fn run(controller: Arc<Controller>) {
 
 /// Relocates sparse objects and cuts the runs of forked streams, until cancelled. Runs separately from deletion,
 /// because it may wait for space that deletion frees.
-pub async fn relocate(controller: Arc<Controller>, streams: Streams) {
+pub(crate) async fn relocate(controller: Arc<Controller>, streams: Streams) {
     let mut lost = LostObjects::default();
     let mut next_source = StreamId::default();
     loop {
@@ -85,7 +85,7 @@ pub async fn relocate(controller: Arc<Controller>, streams: Streams) {
 }
 
 /// Deletes and forgets objects that a view has unlinked. Returns false if some remain.
-pub async fn delete_unlinked(controller: &Controller, objects: &[ObjectKey]) -> bool {
+pub(crate) async fn delete_unlinked(controller: &Controller, objects: &[ObjectKey]) -> bool {
     for batch in objects.chunks(BATCH_SIZE) {
         if !delete_batch(controller, batch).await {
             return false;

@@ -14,6 +14,8 @@
 //! - `routes`: combines the nodes' routing decisions
 //! - `rollback`, `shadow`: automatic policy rollback and shadow evaluation
 
+#![warn(unreachable_pub)]
+
 pub mod assignment;
 mod auto_rebalance;
 mod drain;
@@ -41,7 +43,7 @@ mod store_monitor;
 mod violations;
 
 pub use erasure::Erasures;
-pub use evaluate::EvaluateError;
+pub(crate) use evaluate::EvaluateError;
 pub use execute::run;
 pub use gc::CollectionOutages;
 pub use movement::Movement;

@@ -11,7 +11,7 @@ const BATCH_DELAY: Duration = Duration::from_millis(20);
 
 /// A periodic maintenance job.
 #[derive(Clone, Copy, Debug)]
-pub enum Job {
+pub(crate) enum Job {
     /// Deletes expired streams.
     Sweep,
     /// Trims streams to their retention limits.
@@ -30,7 +30,7 @@ impl Job {
     }
 
     /// Runs the job until cancelled.
-    pub async fn run(self, controller: Arc<Controller>, streams: Streams) {
+    pub(crate) async fn run(self, controller: Arc<Controller>, streams: Streams) {
         let mut delay = self.interval();
         loop {
             controller.env.clock.sleep(delay).await;

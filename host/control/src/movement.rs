@@ -142,7 +142,7 @@ pub async fn start(controller: &Arc<Controller>, steps: Vec<Step>) -> usize {
 }
 
 /// Proposes one transfer.
-pub async fn start_one(controller: &Controller, step: &Step) -> Result<(), String> {
+pub(crate) async fn start_one(controller: &Controller, step: &Step) -> Result<(), String> {
     let it = &step.transfer;
     let counters = &controller.movement.counters;
     let why = match controller.metadata.propose(step.command.clone()).await {

@@ -19,7 +19,7 @@ const PROBE_MAX_AGE: Duration = Duration::from_secs(600);
 const WAL_STORE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Collects while this node is the leader, until cancelled.
-pub async fn run(controller: Arc<Controller>) {
+pub(crate) async fn run(controller: Arc<Controller>) {
     let mut sessions = Sessions::default();
     let mut probes = BTreeSet::new();
     let mut wal_probes = BTreeSet::new();
@@ -83,7 +83,7 @@ impl Sessions {
 
 /// Deletes the unreferenced objects of a recovered session. Returns true if there were none. Its commands can
 /// no longer apply, so no new references can appear.
-pub async fn delete_orphans(controller: &Controller, session: Session) -> bool {
+pub(crate) async fn delete_orphans(controller: &Controller, session: Session) -> bool {
     if controller.metadata.barrier().await.is_err() {
         return false;
     }

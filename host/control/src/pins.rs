@@ -11,7 +11,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs until cancelled.
-pub async fn expire(controller: Arc<Controller>) {
+pub(crate) async fn expire(controller: Arc<Controller>) {
     let Controller { env, metadata, .. } = &*controller;
     let mut first_seen: BTreeMap<Pin, Duration> = BTreeMap::new();
     loop {

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Maximum concurrent transfers per node.
-pub const MAX_CONCURRENT_TRANSFERS: usize = 64;
+pub(crate) const MAX_CONCURRENT_TRANSFERS: usize = 64;
 /// Eviction periods after which a restarted node loses its claim on its streams.
 const CLAIM_PERIODS: u32 = 3;
 

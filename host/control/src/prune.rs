@@ -19,7 +19,7 @@ const WALL_GRACE_PERIOD_MS: u64 = 3_600_000;
 const BATCH_SIZE: usize = 32;
 
 /// Prunes sessions while this node is the leader, until cancelled.
-pub async fn run(controller: Arc<Controller>) {
+pub(crate) async fn run(controller: Arc<Controller>) {
     let mut prunable_since = BTreeMap::new();
     let mut sweep = None;
     let mut unpublished = BTreeSet::new();

@@ -17,7 +17,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 const BATCH_SIZE: usize = 64;
 
 /// Cancels pending transfers to nodes that the policy no longer permits. Runs until cancelled.
-pub async fn transfers(controller: Arc<Controller>) {
+pub(crate) async fn transfers(controller: Arc<Controller>) {
     let Controller { env, metadata, movement, .. } = &*controller;
     loop {
         env.clock.sleep(POLL_INTERVAL).await;
@@ -51,7 +51,7 @@ pub async fn transfers(controller: Arc<Controller>) {
 }
 
 /// Places refused streams once the policy accepts a node. Runs until cancelled.
-pub async fn refusals(controller: Arc<Controller>, me: NodeId) {
+pub(crate) async fn refusals(controller: Arc<Controller>, me: NodeId) {
     let Controller { env, metadata, .. } = &*controller;
     let mut tried = Topology::default();
     let mut retry_at = Duration::ZERO;

@@ -16,7 +16,7 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_millis(500);
 const SEAL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Recovers a session, unless another node is doing so. Returns false if it must be retried.
-pub async fn run(controller: &Controller, streams: &Streams, session: Session) -> bool {
+pub(crate) async fn run(controller: &Controller, streams: &Streams, session: Session) -> bool {
     let is_taken = advances_elsewhere(controller, streams.session(), session);
     // The seal position depends on the metadata, so do not act on state that no other node has.
     let (barrier, is_taken) = tokio::join!(biased; controller.metadata.barrier(), is_taken);
@@ -60,7 +60,7 @@ async fn advances_elsewhere(controller: &Controller, me: Session, session: Sessi
 
 /// Ends this node's session if it was evicted while the node is cut off from its peers. Only the store tells that
 /// from a loss of the quorum, during which the node must go on serving.
-pub async fn watch_for_seal(controller: Arc<Controller>, streams: Streams) {
+pub(crate) async fn watch_for_seal(controller: Arc<Controller>, streams: Streams) {
     let lease = controller.metadata.lease();
     let mut had_lease = true;
     loop {

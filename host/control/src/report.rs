@@ -28,7 +28,7 @@ async fn propose(controller: &Controller, load: Load) {
 }
 
 /// Reports load until cancelled.
-pub async fn run(controller: Arc<Controller>, streams: Streams, me: NodeId) {
+pub(crate) async fn run(controller: Arc<Controller>, streams: Streams, me: NodeId) {
     streams.measure();
     loop {
         controller.env.clock.sleep(streams.until_next_sample(INTERVAL)).await;

@@ -12,7 +12,7 @@ const MIN_DELAY: Duration = Duration::from_millis(50);
 const TIME_SLICE: Duration = Duration::from_millis(12);
 
 /// Evaluates until cancelled.
-pub async fn run(controller: Arc<Controller>) {
+pub(crate) async fn run(controller: Arc<Controller>) {
     let clock = &controller.env.clock;
     let mut delay = MIN_DELAY;
     loop {

@@ -13,7 +13,7 @@ const CACHE_TTL: Duration = Duration::from_secs(300);
 const BATCH_SIZE: usize = 64;
 
 /// Scans until cancelled.
-pub async fn run(controller: Arc<Controller>) {
+pub(crate) async fn run(controller: Arc<Controller>) {
     let Controller { env, metadata, movement, .. } = &*controller;
     let mut cache = Cache::default();
     loop {

@@ -82,6 +82,7 @@ pub fn raise(counter: &AtomicU64, n: u64) {
 }
 
 #[cfg(test)]
+#[allow(unreachable_pub, reason = "the macro defines public types")]
 mod tests {
     crate::counters! {
         Mill, MillSnapshot {

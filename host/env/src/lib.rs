@@ -5,6 +5,8 @@
 //! operating system and [`sim`] simulates it. Object storage has its own interface,
 //! `object_store::ObjectStore`. `.clippy.toml` bans the direct calls elsewhere in the workspace.
 
+#![warn(unreachable_pub)]
+
 mod backoff;
 mod counters;
 mod disk;

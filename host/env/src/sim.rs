@@ -179,7 +179,7 @@ impl World {
     }
 }
 
-pub use disk::SimDisk;
+pub(crate) use disk::SimDisk;
 pub use net::Firewall;
 
 struct SimClock {

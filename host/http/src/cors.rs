@@ -33,7 +33,7 @@ pub fn parse_origin(text: &str) -> Result<String, String> {
 
 /// Keeps the pages of other sites from a cluster on loopback. They reveal themselves by `Origin` or, after DNS
 /// rebinding, by `Host`.
-pub fn check_loopback(settings: &Settings, head: &request::Parts) -> Result<(), Problem> {
+pub(crate) fn check_loopback(settings: &Settings, head: &request::Parts) -> Result<(), Problem> {
     if !settings.loopback_only {
         return Ok(());
     }
@@ -86,7 +86,7 @@ fn is_loopback(host: &str) -> bool {
 }
 
 /// Replaces the headers that admit any page, if only some origins are allowed.
-pub fn restrict(settings: &Settings, request: &HeaderMap, response: &mut HeaderMap) {
+pub(crate) fn restrict(settings: &Settings, request: &HeaderMap, response: &mut HeaderMap) {
     if settings.cors_origins.is_none() {
         return;
     }

@@ -72,11 +72,11 @@ headwater_node_env::counters! {
 }
 
 /// Increments a gauge until dropped.
-pub struct Gauge(Arc<Counters>, fn(&Counters) -> &AtomicU64);
+pub(crate) struct Gauge(Arc<Counters>, fn(&Counters) -> &AtomicU64);
 
 impl Gauge {
     /// Increments the selected gauge.
-    pub fn new(counters: &Arc<Counters>, which: fn(&Counters) -> &AtomicU64) -> Gauge {
+    pub(crate) fn new(counters: &Arc<Counters>, which: fn(&Counters) -> &AtomicU64) -> Gauge {
         which(counters).fetch_add(1, Relaxed);
         Gauge(counters.clone(), which)
     }

@@ -27,7 +27,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 /// The usual `Retry-After` of a 503.
-pub const RETRY_AFTER: Duration = Duration::from_secs(1);
+pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 const OUTCOME_UNKNOWN: &str = "outcome-unknown";
 pub(crate) const OWNER_UNREACHABLE: &str = "stream owner is unreachable; retry later";
@@ -54,7 +54,7 @@ pub(crate) fn hide_peer_error(error: &PeerError) -> &'static str {
 
 /// An error response.
 #[derive(Debug)]
-pub struct Problem {
+pub(crate) struct Problem {
     status: StatusCode,
     code: &'static str,
     detail: Cow<'static, str>,
@@ -73,7 +73,11 @@ enum Refusal {
 
 impl Problem {
     /// A problem without special headers.
-    pub fn new(status: StatusCode, code: &'static str, detail: impl Into<Cow<'static, str>>) -> Problem {
+    pub(crate) fn new(
+        status: StatusCode,
+        code: &'static str,
+        detail: impl Into<Cow<'static, str>>,
+    ) -> Problem {
         Problem {
             status,
             code,
@@ -85,7 +89,7 @@ impl Problem {
         }
     }
 
-    pub fn bad(code: &'static str, error: impl ToString) -> Problem {
+    pub(crate) fn bad(code: &'static str, error: impl ToString) -> Problem {
         Problem::new(StatusCode::BAD_REQUEST, code, error.to_string())
     }
 
@@ -99,7 +103,7 @@ impl Problem {
     }
 
     /// A retryable 503.
-    pub fn unavailable(detail: impl Into<Cow<'static, str>>, retry_after: Duration) -> Problem {
+    pub(crate) fn unavailable(detail: impl Into<Cow<'static, str>>, retry_after: Duration) -> Problem {
         let seconds = retry_after.as_secs() + u64::from(retry_after.subsec_nanos() > 0);
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail)
             .with(header::RETRY_AFTER, seconds.max(1))
@@ -130,7 +134,7 @@ impl Problem {
     }
 
     /// A request that routing rejected.
-    pub fn rejected(status: u16, reason: &str) -> Problem {
+    pub(crate) fn rejected(status: u16, reason: &str) -> Problem {
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::FORBIDDEN);
         let reason = if reason.is_empty() { "the routing policy rejected the request" } else { reason };
         let problem = Problem::new(status, "policy-rejected", reason.to_owned());
@@ -143,28 +147,28 @@ impl Problem {
     }
 
     /// An append that may have been stored. Has no `Retry-After`, since only producers can retry safely.
-    pub fn outcome_unknown(detail: impl Into<Cow<'static, str>>) -> Problem {
+    pub(crate) fn outcome_unknown(detail: impl Into<Cow<'static, str>>) -> Problem {
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, OUTCOME_UNKNOWN, detail)
     }
 
     /// A request that hyper could not parse.
-    pub fn unreadable(status: StatusCode) -> Response<Bytes> {
+    pub(crate) fn unreadable(status: StatusCode) -> Response<Bytes> {
         response::into_bytes(Problem::new(status, "head", rejection::why(status)).into_response(&Method::GET))
     }
 
     /// The stream does not exist.
-    pub fn not_found() -> Problem {
+    pub(crate) fn not_found() -> Problem {
         Problem::new(StatusCode::NOT_FOUND, "not-found", "the stream does not exist")
     }
 
     /// The fork source does not exist.
-    pub fn source_not_found() -> Problem {
+    pub(crate) fn source_not_found() -> Problem {
         let text = StreamError::SourceNotFound.to_string();
         Problem::new(StatusCode::NOT_FOUND, "source-not-found", text)
     }
 
     /// An unsupported method.
-    pub fn method(method: &Method) -> Problem {
+    pub(crate) fn method(method: &Method) -> Problem {
         let detail = format!("method {method} is not allowed; use GET, HEAD, POST, PUT, DELETE or OPTIONS");
         Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method", detail)
             .with(header::ALLOW, response::ALLOWED_METHODS)
@@ -178,7 +182,7 @@ impl Problem {
     }
 
     /// An expectation other than `100-continue`.
-    pub fn expectation() -> Problem {
+    pub(crate) fn expectation() -> Problem {
         Problem::new(
             StatusCode::EXPECTATION_FAILED,
             "expectation",
@@ -187,13 +191,13 @@ impl Problem {
     }
 
     /// An unsupported content encoding.
-    pub fn encoded() -> Problem {
+    pub(crate) fn encoded() -> Problem {
         let detail = "Content-Encoding is not supported; send the body unencoded";
         Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "encoded", detail)
     }
 
     /// The request target is too long.
-    pub fn target_too_long() -> Problem {
+    pub(crate) fn target_too_long() -> Problem {
         let detail = format!("path and query together are longer than {MAX_TARGET} bytes");
         Problem::new(StatusCode::URI_TOO_LONG, "target-too-long", detail)
     }
@@ -234,7 +238,7 @@ impl Problem {
     }
 
     /// Maps a stream error. `lineage` encodes the offsets in its headers.
-    pub fn stream(error: &StreamError, lineage: &Lineage, method: &Method) -> Problem {
+    pub(crate) fn stream(error: &StreamError, lineage: &Lineage, method: &Method) -> Problem {
         let text = error.to_string();
         let conflict = |code| Problem::new(StatusCode::CONFLICT, code, text.clone());
         match error {
@@ -364,12 +368,12 @@ impl Problem {
     }
 
     /// Whether the same request may succeed later.
-    pub fn is_retryable(&self) -> bool {
+    pub(crate) fn is_retryable(&self) -> bool {
         matches!(self.status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::BAD_GATEWAY)
     }
 
     /// The response. HEAD gets no body, and none is announced.
-    pub fn into_response(self, method: &Method) -> Response<Body> {
+    pub(crate) fn into_response(self, method: &Method) -> Response<Body> {
         let mut response = response::empty(self.status);
         if method != Method::HEAD {
             let mut problem = serde_json::json!({
@@ -396,7 +400,7 @@ impl Problem {
 }
 
 /// The value of `Headwater-No-Quorum`.
-pub fn no_quorum_header(error: &NoQuorum) -> HeaderValue {
+pub(crate) fn no_quorum_header(error: &NoQuorum) -> HeaderValue {
     let ids: Vec<_> = error.0.iter().map(ToString::to_string).collect();
     HeaderValue::try_from(ids.join(", ")).expect("a list of numbers is a header value")
 }

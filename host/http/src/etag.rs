@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderValue, header};
 const STREAM_TAG_START: &str = "\"stream-";
 
 /// Covers the byte range and the tail state, because a cache keeps its old headers after a 304.
-pub fn of(read: &Read, lineage: &Lineage) -> HeaderValue {
+pub(crate) fn of(read: &Read, lineage: &Lineage) -> HeaderValue {
     let tail = match (read.eof, read.up_to_date) {
         (true, _) => ":c",
         (false, true) => ":u",
@@ -20,7 +20,7 @@ pub fn of(read: &Read, lineage: &Lineage) -> HeaderValue {
 }
 
 /// Whether an entity tag is among those that a client has.
-pub fn matches(requested: &HeaderValue, etag: &HeaderValue) -> bool {
+pub(crate) fn matches(requested: &HeaderValue, etag: &HeaderValue) -> bool {
     let Ok(requested) = requested.to_str() else { return false };
     let opaque = etag.as_bytes().strip_prefix(b"W/").unwrap_or(etag.as_bytes());
     let same = |one: &str| one == "*" || one.strip_prefix("W/").unwrap_or(one).as_bytes() == opaque;
@@ -28,31 +28,31 @@ pub fn matches(requested: &HeaderValue, etag: &HeaderValue) -> bool {
 }
 
 /// The tag of a stream that ends at `tail`: its offset in quotes.
-pub fn of_tail(lineage: &Lineage, tail: Position) -> HeaderValue {
+pub(crate) fn of_tail(lineage: &Lineage, tail: Position) -> HeaderValue {
     HeaderValue::try_from(format!("\"{}\"", offset::encode(lineage, tail)))
         .expect("an offset is a header value")
 }
 
 /// The tag that a stream has at any tail, and that no other stream of its name has.
-pub fn of_stream(lineage: &Lineage, id: StreamId) -> HeaderValue {
+pub(crate) fn of_stream(lineage: &Lineage, id: StreamId) -> HeaderValue {
     HeaderValue::try_from(format!("{STREAM_TAG_START}{:016x}\"", lineage.stream_key(id)))
         .expect("hex digits are a header value")
 }
 
 /// The tag in `If-Match`, if it is one of [`of_stream`].
-pub fn required_stream(requested: &HeaderMap) -> Option<&HeaderValue> {
+pub(crate) fn required_stream(requested: &HeaderMap) -> Option<&HeaderValue> {
     requested.get(header::IF_MATCH).filter(|tag| tag.as_bytes().starts_with(STREAM_TAG_START.as_bytes()))
 }
 
 /// Whether a request has an `If-Match` other than `*` or a stream's tag.
-pub fn requires_tail(requested: &HeaderMap) -> bool {
+pub(crate) fn requires_tail(requested: &HeaderMap) -> bool {
     requested.contains_key(header::IF_MATCH)
         && required_stream(requested).is_none()
         && !fields::list(requested, header::IF_MATCH).any(|tag| tag == b"*")
 }
 
 /// The tail that `If-Match` requires, or [`NOWHERE`] if none of its tags is from this lineage.
-pub fn required_tail(requested: &HeaderMap, lineage: &Lineage) -> Option<Position> {
+pub(crate) fn required_tail(requested: &HeaderMap, lineage: &Lineage) -> Option<Position> {
     // The stream has reached the end of every tag that it issued, so only the greatest can be the tail.
     let ends = fields::list(requested, header::IF_MATCH).filter_map(|tag| end_of(tag, lineage));
     requires_tail(requested).then(|| ends.max().unwrap_or(NOWHERE))

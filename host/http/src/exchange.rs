@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The state of one request, across all attempts to route it. Dropping it drains an unread body.
-pub struct Exchange {
+pub(crate) struct Exchange {
     pub upload: Upload,
     /// Monotonic deadline. Time spent waiting for the client or in a long-poll extends it.
     deadline: Duration,
@@ -33,7 +33,7 @@ pub struct Exchange {
 }
 
 impl Exchange {
-    pub fn new(
+    pub(crate) fn new(
         head: &request::Parts,
         present: Present,
         mut source: Source,
@@ -61,12 +61,12 @@ impl Exchange {
     }
 
     /// The request's monotonic deadline.
-    pub fn deadline(&self) -> Duration {
+    pub(crate) fn deadline(&self) -> Duration {
         self.deadline
     }
 
     /// Extends the deadline by a wait that the client caused or requested.
-    pub fn waited(&mut self, waited: Duration) {
+    pub(crate) fn waited(&mut self, waited: Duration) {
         self.deadline += waited;
     }
 }

@@ -10,6 +10,8 @@
 //!
 //! At each step, `capacity` accounts for the memory that the client causes.
 
+#![warn(unreachable_pub)]
+
 mod access;
 mod body;
 mod capacity;
@@ -39,18 +41,17 @@ mod target;
 mod upload;
 mod versions;
 
-pub use body::{Body, BoxError};
-pub use capacity::CapacityCounterSnapshot;
+pub use body::Body;
+pub(crate) use body::BoxError;
 pub use capacity::memory::{MemoryOptions, Pressure};
 pub use capacity::overload::{Limit, Overload};
 pub use conn::listener::{listen, listen_without_node};
 pub use conn::{connection, rejection};
 pub use cors::parse_origin;
-pub use counters::{CounterSnapshot, Counters};
-pub use fanout::FanoutCounterSnapshot;
+pub use counters::Counters;
+pub(crate) use fanout::FanoutCounterSnapshot;
 pub use frontend::peer_handler::{register_frontend, register_starting};
 pub use frontend::{Dependencies, Frontend, starting};
-pub use observation::RequestLatency;
 pub use process::ProcessRoutes;
 pub use process::probe::{Probe, ProbeCheck, StartedFlag};
 pub use process::public_admin::{AdminService, ClientAddress, PublicAdmin};

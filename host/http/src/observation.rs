@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// The operation of a request. Live reads are separate because their duration is mostly a wait for data.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum RequestKind {
+pub(crate) enum RequestKind {
     Create,
     Append,
     Read,
@@ -29,7 +29,7 @@ impl RequestKind {
         [Create, Append, Read, LongPoll, Sse, Head, Delete, Reserved, Other]
     };
 
-    pub fn of(request: &StreamRequest) -> RequestKind {
+    pub(crate) fn of(request: &StreamRequest) -> RequestKind {
         use headwater_node_policy::Operation;
         match request.operation {
             Operation::Create => RequestKind::Create,
@@ -66,7 +66,7 @@ impl RequestKind {
 
 /// What this node did with a request. A forwarded request is also `Local` on the node that receives it.
 #[derive(Clone, Copy)]
-pub enum Handling {
+pub(crate) enum Handling {
     Local,
     Redirected,
     Forwarded,
@@ -95,7 +95,7 @@ pub struct RequestLatency {
 
 /// The latencies of all requests.
 #[derive(Default)]
-pub struct RequestStats {
+pub(crate) struct RequestStats {
     latency: [[Histogram; 3]; RequestKind::ALL.len()],
 }
 
@@ -104,11 +104,11 @@ impl RequestStats {
         &self.latency[kind as usize][handling as usize]
     }
 
-    pub fn append_latency(&self) -> HistogramSnapshot {
+    pub(crate) fn append_latency(&self) -> HistogramSnapshot {
         self.histogram(RequestKind::Append, Handling::Local).snapshot()
     }
 
-    pub fn latencies(&self) -> Vec<RequestLatency> {
+    pub(crate) fn latencies(&self) -> Vec<RequestLatency> {
         let of_kind = |kind: RequestKind| {
             kind.handlings().iter().map(move |&handling| RequestLatency {
                 operation: kind.as_str(),
@@ -121,7 +121,7 @@ impl RequestStats {
 }
 
 /// One request in progress. If the client disconnects, its span ends without a status and its time is not counted.
-pub struct Observation {
+pub(crate) struct Observation {
     /// Monotonic time.
     pub started: Duration,
     kind: RequestKind,
@@ -130,7 +130,12 @@ pub struct Observation {
 }
 
 impl Observation {
-    pub fn start(env: &Env, tracer: Option<&Tracer>, head: &request::Parts, id: &HeaderValue) -> Observation {
+    pub(crate) fn start(
+        env: &Env,
+        tracer: Option<&Tracer>,
+        head: &request::Parts,
+        id: &HeaderValue,
+    ) -> Observation {
         Observation {
             started: env.clock.monotonic(),
             kind: RequestKind::Other,
@@ -139,14 +144,14 @@ impl Observation {
         }
     }
 
-    pub fn set_kind(&mut self, kind: RequestKind) {
+    pub(crate) fn set_kind(&mut self, kind: RequestKind) {
         self.kind = kind;
         if let Some(span) = &mut self.span {
             span.set_operation(kind.as_str());
         }
     }
 
-    pub fn finish(self, env: &Env, stats: &RequestStats, status: StatusCode) {
+    pub(crate) fn finish(self, env: &Env, stats: &RequestStats, status: StatusCode) {
         let elapsed = env.clock.monotonic().saturating_sub(self.started);
         stats.histogram(self.kind, self.handling).observe(elapsed);
         if let Some(mut span) = self.span {

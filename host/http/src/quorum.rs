@@ -13,7 +13,7 @@ const GRACE: Duration = Duration::from_secs(3);
 
 impl Shared {
     /// Like [`Shared::with_deadline`], for a step that cannot succeed without a quorum.
-    pub fn with_quorum<'a, T: Send>(
+    pub(crate) fn with_quorum<'a, T: Send>(
         &'a self,
         deadline: Duration,
         step: impl Future<Output = T> + Send + 'a,
@@ -28,7 +28,7 @@ impl Shared {
 
     /// Names the unreachable voters in a 503, and in a redirect because its target may be one of them. Also
     /// names a full store.
-    pub fn report_outage(&self, result: &mut Result<Response<Body>, Problem>) {
+    pub(crate) fn report_outage(&self, result: &mut Result<Response<Body>, Problem>) {
         match result {
             Ok(response) if response.status() == StatusCode::TEMPORARY_REDIRECT => {
                 let value = self.log.no_quorum().map(|error| no_quorum_header(&error));

@@ -10,14 +10,14 @@ use http::{Response, StatusCode};
 
 impl PolicyInput<'_> {
     /// The counters of the quotas that cover the stream. Empty for a forwarded request, which its sender counts.
-    pub fn accounts(&self) -> Accounts {
+    pub(crate) fn accounts(&self) -> Accounts {
         let streams = self.shared.streams.load();
         let streams = streams.as_ref().filter(|_| self.sender == Sender::Client);
         streams.map(|streams| streams.accounts(self.path)).unwrap_or_default()
     }
 
     /// Whether the quota of `prefix` is the client's own. An enclosing one includes the usage of other tenants.
-    pub fn is_own_quota(&self, prefix: &str, credential: Option<&Credential>) -> bool {
+    pub(crate) fn is_own_quota(&self, prefix: &str, credential: Option<&Credential>) -> bool {
         let view = self.shared.log.view();
         let innermost = view.quotas_for(self.path).last().map(|(prefix, _)| prefix);
         let is_in_scope = credential.map(|credential| credential.grant.scope()).is_none_or(|scope| {
@@ -29,7 +29,7 @@ impl PolicyInput<'_> {
     }
 
     /// Counts the body of a read as it is sent.
-    pub fn count_read(&self, response: &mut Response<Body>) {
+    pub(crate) fn count_read(&self, response: &mut Response<Body>) {
         let accounts = (response.status() == StatusCode::OK).then(|| self.accounts());
         if let Some(accounts) = accounts.filter(|accounts| !accounts.is_empty()) {
             response.body_mut().observe(move |bytes| accounts.count_read(bytes as u64));

@@ -12,7 +12,8 @@ use http::{Response, StatusCode};
 use http_body_util::BodyExt;
 
 /// Methods that streams support.
-pub const ALLOWED_METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, POST, PUT, DELETE, OPTIONS");
+pub(crate) const ALLOWED_METHODS: HeaderValue =
+    HeaderValue::from_static("GET, HEAD, POST, PUT, DELETE, OPTIONS");
 /// Methods that pages of other origins may use. Only subscriptions support `PATCH`.
 const CORS_METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS");
 /// Request headers allowed across origins.
@@ -30,7 +31,7 @@ const EXPOSED_HEADERS: HeaderValue = HeaderValue::from_static(
      headwater-retain-bytes, headwater-close-after, headwater-close-reason, headwater-stream-tag",
 );
 /// The subset that a successful append can have. The full list would be over half of the response.
-pub const EXPOSED_APPEND_HEADERS: HeaderValue = HeaderValue::from_static(
+pub(crate) const EXPOSED_APPEND_HEADERS: HeaderValue = HeaderValue::from_static(
     "stream-next-offset, stream-closed, producer-epoch, producer-seq, x-request-id, headwater-owner, \
      headwater-policy",
 );
@@ -41,14 +42,14 @@ const INERT_TYPES: [&str; 4] =
 const ANY: HeaderValue = HeaderValue::from_static("*");
 const A_DAY: HeaderValue = HeaderValue::from_static("86400");
 /// Forbids caching.
-pub const NO_STORE: HeaderValue = HeaderValue::from_static("no-store");
+pub(crate) const NO_STORE: HeaderValue = HeaderValue::from_static("no-store");
 /// The content type of server-sent events.
-pub const EVENT_STREAM: HeaderValue = HeaderValue::from_static("text/event-stream");
+pub(crate) const EVENT_STREAM: HeaderValue = HeaderValue::from_static("text/event-stream");
 /// The value of a boolean header.
-pub const TRUE: HeaderValue = HeaderValue::from_static("true");
+pub(crate) const TRUE: HeaderValue = HeaderValue::from_static("true");
 
 /// A response without a body.
-pub fn empty(status: StatusCode) -> Response<Body> {
+pub(crate) fn empty(status: StatusCode) -> Response<Body> {
     let mut response = Response::new(Body::Empty);
     *response.status_mut() = status;
     // The common headers alone outgrow the default capacity.
@@ -57,7 +58,7 @@ pub fn empty(status: StatusCode) -> Response<Body> {
 }
 
 /// Buffers the response to an append, which has a problem or no body.
-pub async fn collect(response: Response<Body>) -> Response<Bytes> {
+pub(crate) async fn collect(response: Response<Body>) -> Response<Bytes> {
     let (head, body) = response.into_parts();
     let body = match body {
         Body::Empty => Bytes::new(),
@@ -68,7 +69,7 @@ pub async fn collect(response: Response<Body>) -> Response<Bytes> {
 }
 
 /// Completes the buffered response to a request whose headers are unknown.
-pub fn into_bytes(mut response: Response<Body>) -> Response<Bytes> {
+pub(crate) fn into_bytes(mut response: Response<Body>) -> Response<Bytes> {
     add_browser_headers(response.headers_mut());
     response.map(|body| match body {
         Body::Full(bytes) => bytes,
@@ -77,7 +78,7 @@ pub fn into_bytes(mut response: Response<Body>) -> Response<Bytes> {
 }
 
 /// The CORS preflight response. Any node sends it, for any path.
-pub fn preflight(requested: &HeaderMap) -> Response<Body> {
+pub(crate) fn preflight(requested: &HeaderMap) -> Response<Body> {
     let mut response = empty(StatusCode::NO_CONTENT);
     let headers = response.headers_mut();
     headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, CORS_METHODS);
@@ -92,27 +93,27 @@ pub fn preflight(requested: &HeaderMap) -> Response<Body> {
 }
 
 /// The client's request id if it is safe to log and forward, otherwise a new one.
-pub fn request_id(requested: &HeaderMap, new: impl FnOnce() -> u64) -> HeaderValue {
+pub(crate) fn request_id(requested: &HeaderMap, new: impl FnOnce() -> u64) -> HeaderValue {
     let usable = |id: &&HeaderValue| id.len() <= 128 && !id.is_empty() && id.to_str().is_ok();
     requested.get(names::REQUEST_ID).filter(usable).cloned().unwrap_or_else(|| new_request_id(new()))
 }
 
 /// Formats a generated request id.
-pub fn new_request_id(number: u64) -> HeaderValue {
+pub(crate) fn new_request_id(number: u64) -> HeaderValue {
     // Unlike a copy, this needs no second allocation when it is cloned.
     let id = Bytes::from_owner(hex::digits::<16>(number));
     HeaderValue::from_maybe_shared(id).expect("hex digits are a header value")
 }
 
 /// Adds the headers that every response carries.
-pub fn finish(response: &mut Response<Body>, request_id: HeaderValue) {
+pub(crate) fn finish(response: &mut Response<Body>, request_id: HeaderValue) {
     let headers = response.headers_mut();
     add_browser_headers(headers);
     headers.insert(names::REQUEST_ID, request_id);
 }
 
 /// Keeps a cacheable response out of shared caches.
-pub fn make_private(headers: &mut HeaderMap) {
+pub(crate) fn make_private(headers: &mut HeaderMap) {
     let current = headers.get(header::CACHE_CONTROL).and_then(|value| value.to_str().ok());
     let Some(current) = current.filter(|it| *it != "no-store" && !it.starts_with("private")) else { return };
     let private = format!("private, {}", current.strip_prefix("public, ").unwrap_or(current));
@@ -122,7 +123,7 @@ pub fn make_private(headers: &mut HeaderMap) {
 }
 
 /// Adds a name to `Vary`, and leaves one line of it, because nginx's cache may heed only the last.
-pub fn add_vary(headers: &mut HeaderMap, name: HeaderValue) {
+pub(crate) fn add_vary(headers: &mut HeaderMap, name: HeaderValue) {
     let mut names = Vec::new();
     for line in headers.get_all(header::VARY) {
         names.extend_from_slice(line.as_bytes());
@@ -140,7 +141,7 @@ pub fn add_vary(headers: &mut HeaderMap, name: HeaderValue) {
 /// Keeps a browser from running a stream's data as a page of this origin.
 ///
 /// A 304 has no type, and so always adds the header to the cached response.
-pub fn sandbox(response: &mut Response<Body>) {
+pub(crate) fn sandbox(response: &mut Response<Body>) {
     if !matches!(response.status(), StatusCode::OK | StatusCode::NOT_MODIFIED) {
         return;
     }
@@ -152,11 +153,12 @@ pub fn sandbox(response: &mut Response<Body>) {
 }
 
 /// Adds CORS and browser security headers.
-pub fn add_browser_headers(headers: &mut HeaderMap) {
+pub(crate) fn add_browser_headers(headers: &mut HeaderMap) {
     headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, ANY);
     headers.entry(header::ACCESS_CONTROL_EXPOSE_HEADERS).or_insert(EXPOSED_HEADERS);
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, const { HeaderValue::from_static("nosniff") });
     headers.insert(CROSS_ORIGIN_RESOURCE_POLICY, const { HeaderValue::from_static("cross-origin") });
 }
 
-pub const CROSS_ORIGIN_RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
+pub(crate) const CROSS_ORIGIN_RESOURCE_POLICY: HeaderName =
+    HeaderName::from_static("cross-origin-resource-policy");

@@ -32,9 +32,9 @@ const DEADLINE_GRACE: Duration = Duration::from_millis(500);
 
 /// A value on cache lines of its own, so that writing it does not slow the readers of its neighbours.
 #[repr(align(128))]
-pub struct Padded<T>(pub T);
+pub(crate) struct Padded<T>(pub T);
 
-pub struct Shared {
+pub(crate) struct Shared {
     pub node: NodeId,
     pub log: Arc<dyn Log>,
     pub peers: Arc<dyn Peers>,
@@ -70,29 +70,29 @@ pub struct Shared {
 
 impl Shared {
     /// Generates a request id. The large odd step visits every value and makes consecutive ids look different.
-    pub fn next_id(&self) -> u64 {
+    pub(crate) fn next_id(&self) -> u64 {
         self.last_id.0.fetch_add(0x9e37_79b9_7f4a_7c15, Relaxed)
     }
 
     /// Whether the store has recently rejected a write of this node for lack of space.
-    pub fn is_store_full(&self) -> bool {
+    pub(crate) fn is_store_full(&self) -> bool {
         self.streams.load().as_ref().is_some_and(|streams| streams.is_store_full())
     }
 
     /// Waits until the local view includes every acknowledged metadata change.
-    pub async fn read_barrier(&self, deadline: Duration) -> Result<(), Problem> {
+    pub(crate) async fn read_barrier(&self, deadline: Duration) -> Result<(), Problem> {
         self.with_deadline(deadline, self.log.barrier()).await?.map_err(|error| {
             Problem::unavailable(format!("cannot determine whether the stream exists: {error}"), RETRY_AFTER)
         })
     }
 
     /// Whether a client does better on another node than by waiting on this one.
-    pub fn is_cut_off(&self) -> bool {
+    pub(crate) fn is_cut_off(&self) -> bool {
         self.streams.load().is_none() || self.log.is_cut_off()
     }
 
     /// Runs one step of a request under the request's deadline.
-    pub fn with_deadline<'a, T: Send>(
+    pub(crate) fn with_deadline<'a, T: Send>(
         &'a self,
         deadline: Duration,
         step: impl Future<Output = T> + Send + 'a,

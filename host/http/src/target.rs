@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 /// The stream that a request addresses.
 #[derive(Clone)]
-pub struct Target {
+pub(crate) struct Target {
     /// Its id.
     pub id: StreamId,
     /// Its name.
@@ -21,12 +21,12 @@ pub struct Target {
 
 impl Target {
     /// Finds a stream by name.
-    pub fn find(view: &View, name: &str) -> Option<Target> {
+    pub(crate) fn find(view: &View, name: &str) -> Option<Target> {
         view.stream_by_name(name).map(|stream| Target::of(view, stream))
     }
 
     /// Describes a stream of `view`.
-    pub fn of(view: &View, stream: &Stream) -> Target {
+    pub(crate) fn of(view: &View, stream: &Stream) -> Target {
         let lineage = Lineage::of(view, stream);
         let name = stream.name.clone();
         let content_type = stream.content_type.clone();

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 impl Shared {
     /// Fails unless the cluster has reached `version`, which `feature` needs.
-    pub async fn require_version(
+    pub(crate) async fn require_version(
         &self,
         version: u32,
         feature: &str,
@@ -28,7 +28,7 @@ impl Shared {
     }
 
     /// Fails if a node would silently ignore `feature`, because its release does not support `version`.
-    pub fn require_release(&self, node: NodeId, version: u32, feature: &str) -> Result<(), Problem> {
+    pub(crate) fn require_release(&self, node: NodeId, version: u32, feature: &str) -> Result<(), Problem> {
         let view = self.log.view();
         let live = view.node(node).and_then(|node| node.live.as_ref());
         if live.is_none_or(|live| live.info.max_version() >= version) {

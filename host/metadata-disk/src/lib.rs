@@ -5,6 +5,8 @@
 //! - `pages`: the file, with a checksum for each page
 //! - `base`: reads
 
+#![warn(unreachable_pub)]
+
 mod base;
 mod pages;
 #[cfg(test)]

@@ -10,7 +10,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 /// Maximum number of stored tokens.
-pub const MAX_TOKENS: usize = 10_000;
+pub(crate) const MAX_TOKENS: usize = 10_000;
 /// The permission bits that version 15 knows. Its builds would ignore any other, even a restriction.
 pub(crate) const V15_PERMISSIONS: u32 = 0b11_1111;
 

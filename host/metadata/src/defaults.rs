@@ -67,7 +67,7 @@ impl State {
     }
 
     /// The defaults of the longest prefix that covers a name. `/a` covers `/a` and `/a/b`, but not `/ab`.
-    pub fn defaults_for(&self, name: &str) -> Defaults {
+    pub(crate) fn defaults_for(&self, name: &str) -> Defaults {
         let name = self.name_key(name);
         let parents = name.rmatch_indices('/').flat_map(|(at, _)| [&name[..=at], &name[..at]]);
         let mut prefixes = std::iter::once(&*name).chain(parents);

@@ -21,6 +21,8 @@
 //! - `health.rs`: nodes that are set aside, and lease bounds
 //! - `salt.rs`, `wal_server.rs`: keep offsets from naming other bytes in another cluster or after a database failover
 
+#![warn(unreachable_pub)]
+
 pub mod access;
 pub mod addresses;
 mod apply;
@@ -67,16 +69,12 @@ mod view;
 mod wal_server;
 mod wal_store;
 
-pub use apply::{
-    MAX_COMPONENT, MAX_COMPONENTS, MAX_CONTENT_TYPE, MAX_FOLLOWED, MAX_NAME, MAX_PATHS, MAX_POLICIES, WalEnds,
-};
+pub use apply::{MAX_COMPONENTS, MAX_CONTENT_TYPE, MAX_NAME, MAX_POLICIES, WalEnds};
 pub use archive::ArchiveFloor;
-pub use audit::AuditedSettings;
 pub use auto_rebalance::AutoRebalance;
 pub use canonical::{canonical_name, canonical_prefix, has_dot_segment};
 pub use closing::{
-    CloseAfter, CloseOptions, CloseReason, CloseReasons, CloseTimer, CommitExtension, MAX_CLOSE_AFTER,
-    Renewal,
+    CloseAfter, CloseOptions, CloseReason, CloseReasons, CloseTimer, MAX_CLOSE_AFTER, Renewal,
 };
 pub use command::*;
 pub use defaults::{Defaults, DefaultsExtension};
@@ -92,6 +90,6 @@ pub use subscription::command::*;
 pub use subscription::glob;
 pub use subscription::model::*;
 pub use variants::InitialOwnership;
-pub use view::{Assigned, Effective, View};
+pub use view::{Effective, View};
 pub use wal_server::WalServer;
 pub use wal_store::{MAX_WAL_STORE_URL, WalStore};

@@ -112,7 +112,7 @@ impl State {
     }
 
     /// The bytes of all names beyond their first 256.
-    pub fn long_name_bytes(&self) -> u64 {
+    pub(crate) fn long_name_bytes(&self) -> u64 {
         self.derived.names.long_name_bytes
     }
 

@@ -46,12 +46,12 @@ impl ObjectRange {
     }
 
     /// All objects of a session.
-    pub fn of_session(session: Session) -> ObjectRange {
+    pub(crate) fn of_session(session: Session) -> ObjectRange {
         ObjectRange { first: ObjectKey { session, number: 0 }, last: u64::MAX }
     }
 
     /// The last object.
-    pub fn last_key(self) -> ObjectKey {
+    pub(crate) fn last_key(self) -> ObjectKey {
         ObjectKey { number: self.last, ..self.first }
     }
 

@@ -262,11 +262,7 @@ impl State {
     }
 
     /// Every prefix that has a quota of its own, and every segment with streams that has one from its parent.
-    pub fn limited_prefixes(&self) -> impl Iterator<Item = (&str, Quota)> {
-        self.limited_prefixes_from("", "").map(|limited| (limited.prefix, limited.quota))
-    }
-
-    /// Like [`State::limited_prefixes`], from the item with this `set_on` and `first_name`.
+    /// Starts at the item with this `set_on` and `first_name`.
     pub fn limited_prefixes_from<'a>(
         &'a self,
         from: &'a str,
@@ -288,7 +284,7 @@ impl State {
         })
     }
 
-    /// Like [`State::quota`], but only if [`State::limited_prefixes`] has the prefix.
+    /// Like [`State::quota`], but only if [`State::limited_prefixes_from`] has the prefix.
     pub fn listed_quota(&self, prefix: &str) -> Option<Quota> {
         let has_own = self.quotas.map().get(prefix).is_some_and(|quotas| quotas.own.is_some());
         self.quota(prefix).filter(|_| has_own || self.usage(prefix) != Usage::default())

@@ -305,7 +305,7 @@ impl State {
     }
 
     /// The engine fingerprint that all registered sessions have in common.
-    pub fn common_engine(&self) -> Option<Digest> {
+    pub(crate) fn common_engine(&self) -> Option<Digest> {
         match self.derived.engines.len() {
             1 => self.derived.engines.keys().next().copied(),
             _ => None,

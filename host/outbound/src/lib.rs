@@ -1,5 +1,7 @@
 //! Requests from a node to outside services: JWT issuers, webhook receivers and trace collectors.
 
+#![warn(unreachable_pub)]
+
 mod request;
 mod tls;
 

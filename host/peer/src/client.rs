@@ -277,7 +277,7 @@ impl PeerClient {
 }
 
 /// Announces this node's applied index to another node. The caller sets the timeout.
-pub async fn announce_index(peers: &dyn Peers, node: NodeId, index: u64) -> Result<(), RpcError> {
+pub(crate) async fn announce_index(peers: &dyn Peers, node: NodeId, index: u64) -> Result<(), RpcError> {
     send(peers, node, Rpc::Seen(index), rpc::encode(&())).await
 }
 

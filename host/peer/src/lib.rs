@@ -3,6 +3,8 @@
 //! Both are sent over the transport, through [`Peers`]. [`PeerClient`] sends RPCs. The server implements
 //! [`PeerService`] to handle them, and passes it to [`register`].
 
+#![warn(unreachable_pub)]
+
 mod balance;
 mod client;
 mod excerpt;
@@ -17,9 +19,10 @@ mod versions;
 mod watermark;
 
 pub use balance::{AutoReport, BalanceReport, StreamSample};
-pub use client::{PeerClient, PerNode, RpcError, announce_index, announce_outage, uncommitted_tails};
+pub(crate) use client::announce_index;
+pub use client::{PeerClient, PerNode, RpcError, announce_outage, uncommitted_tails};
 pub use excerpt::{Excerpt, ExcerptRequest};
-pub use page::{Extent, Page, PageError, PageMessage, PageRequest};
+pub use page::{Extent, Page, PageError, PageRequest};
 pub use peers::{ClusterPeers, ForwardBody, Peers};
 pub use report::{Finding, NodeReport, TrafficCounters, WakeError};
 pub use service::{PeerService, register};

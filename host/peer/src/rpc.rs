@@ -191,7 +191,7 @@ impl Rpc {
 }
 
 /// Encodes a response: 200 with the value, or 404 for `None`.
-pub fn response<T: Serialize>(value: Option<T>) -> Response<ForwardBody> {
+pub(crate) fn response<T: Serialize>(value: Option<T>) -> Response<ForwardBody> {
     let mut response = Response::new(value.as_ref().map_or_else(|| encode(&()), encode));
     if value.is_none() {
         *response.status_mut() = StatusCode::NOT_FOUND;
@@ -217,7 +217,7 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> ForwardBody {
 }
 
 /// Collects a body. Returns `None` if it is truncated or too large.
-pub async fn read_body(mut body: impl http_body::Body<Data = Bytes> + Unpin) -> Option<Bytes> {
+pub(crate) async fn read_body(mut body: impl http_body::Body<Data = Bytes> + Unpin) -> Option<Bytes> {
     let mut bytes = BytesMut::new();
     while let Some(frame) = body.frame().await {
         if let Ok(data) = frame.ok()?.into_data() {

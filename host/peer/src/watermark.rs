@@ -32,7 +32,7 @@ struct Announcement {
 
 impl Watermarks {
     /// Records that another node has applied `index`.
-    pub fn hear(&self, index: u64) {
+    pub(crate) fn hear(&self, index: u64) {
         self.received.fetch_max(index, Relaxed);
     }
 

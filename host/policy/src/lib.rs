@@ -21,6 +21,8 @@
 //! - `trial.rs`, `scenario/`: run a policy without a cluster
 //! - `rules/`: finds hidden and untested rules in a file of the `rules` policy
 
+#![warn(unreachable_pub)]
+
 mod bindings;
 mod check;
 mod code;
@@ -55,19 +57,19 @@ pub use console::Console;
 pub use cost::Cost;
 pub use counters::{Cause, Counts};
 pub use decisions::ExportedDecision;
-pub use engine::{EngineError, Limits, MAX_COMPONENT_BYTES};
+pub use engine::{Limits, MAX_COMPONENT_BYTES};
 pub use failures::Failure;
 pub use fuel::FuelBudget;
 pub use history::{History, PlacementRecord};
 pub use metering::all_is_metered;
-pub use policies::{HostFailure, LivePlanner, NotReady, Options, Planner, Policies, Purpose};
+pub use policies::{LivePlanner, NotReady, Options, Planner, Policies, Purpose};
 pub use routing::{
     Action, ClassDecision, ClassFilter, ClassKey, ClassReport, Decision, Memory, Network, Operation,
     Ownership, RECENT_REQUESTS, RequestClass, RequestSource, RouteOutcome, RouteReplay, RouteRequest,
     RouteVerdict, SampledRequest, ShadowVerdict, native_route, normalize_host,
 };
 pub use shadow::{Differences, Example, Findings, Tally};
-pub use trial::{Decided, Groups, Loaded, Node, NodeLoad, ResourceError, Situation, Trial, TrialPlacement};
+pub use trial::{Groups, Loaded, Node, ResourceError, Situation, Trial, TrialPlacement};
 
 use headwater_node_metadata::Digest;
 use sha2::{Digest as _, Sha256};

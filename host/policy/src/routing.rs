@@ -25,8 +25,8 @@ pub(crate) use classes::{RequestClasses, Routed, ShadowClasses};
 pub(crate) use pool::Pool;
 pub(crate) use recent::RecentFaults;
 pub use replay::RouteReplay;
-pub(crate) use request::check_headers;
-pub use request::{RequestData, RequestSource, RouteRequest, normalize_host};
+pub(crate) use request::{RequestData, check_headers};
+pub use request::{RequestSource, RouteRequest, normalize_host};
 pub use sample::SampledRequest;
 
 use headwater_node_metadata::NodeId;

@@ -47,11 +47,11 @@ pub mod names {
     /// The offset at which the stream must end for an append to be accepted.
     pub const EXPECTED_OFFSET: HeaderName = HeaderName::from_static("stream-expected-offset");
     /// Source of a fork.
-    pub const FORKED_FROM: HeaderName = HeaderName::from_static("stream-forked-from");
+    pub(crate) const FORKED_FROM: HeaderName = HeaderName::from_static("stream-forked-from");
     /// Where a fork begins.
-    pub const FORK_OFFSET: HeaderName = HeaderName::from_static("stream-fork-offset");
+    pub(crate) const FORK_OFFSET: HeaderName = HeaderName::from_static("stream-fork-offset");
     /// The distance of the fork point past the fork offset.
-    pub const FORK_SUB_OFFSET: HeaderName = HeaderName::from_static("stream-fork-sub-offset");
+    pub(crate) const FORK_SUB_OFFSET: HeaderName = HeaderName::from_static("stream-fork-sub-offset");
     /// How SSE data is encoded.
     pub const SSE_ENCODING: HeaderName = HeaderName::from_static("stream-sse-data-encoding");
     /// The idempotent producer's name.
@@ -65,9 +65,9 @@ pub mod names {
     /// The sequence number that was received.
     pub const PRODUCER_RECEIVED: HeaderName = HeaderName::from_static("producer-received-seq");
     /// The offset from which an event source resumes.
-    pub const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+    pub(crate) const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
     /// The client's scheme, set by a proxy that terminates TLS.
-    pub const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+    pub(crate) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
     /// Identifies a request on every node that it passes through.
     pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
     /// Milliseconds until the deadline of a forwarded request.

@@ -1,5 +1,7 @@
 //! Syntax and limits of the Durable Streams protocol. Pure: no I/O, clock or randomness.
 
+#![warn(unreachable_pub)]
+
 pub mod appends;
 pub mod closing;
 pub mod fields;

@@ -11,9 +11,9 @@ pub const MAX_SEGMENTS: usize = headwater_node_metadata::MAX_SEGMENTS;
 /// Largest head of a request, in bytes.
 pub const MAX_HEAD: usize = 128 << 10;
 /// Maximum number of HTTP/1 headers. This is hyper's default.
-pub const MAX_HEADERS: usize = 100;
+pub(crate) const MAX_HEADERS: usize = 100;
 /// Longest content type, in bytes.
-pub const MAX_CONTENT_TYPE: usize = 1 << 10;
+pub(crate) const MAX_CONTENT_TYPE: usize = 1 << 10;
 /// Longest `Producer-Id` and `Stream-Seq`, in bytes.
 pub const MAX_TOKEN: usize = 1 << 10;
 /// Largest body, in bytes.

@@ -3,7 +3,7 @@
 //! Each message ends with a comma. All but the first message of an append start with [`SAME_APPEND`].
 
 /// Precedes each message that is not the first of its append.
-pub const SAME_APPEND: u8 = b'\n';
+pub(crate) const SAME_APPEND: u8 = b'\n';
 
 /// Tracks nesting and strings in JSON bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,7 +56,7 @@ pub enum Skipped {
 
 impl Boundaries {
     /// Returns the length up to and including the last message-ending comma in `piece`.
-    pub fn last_end(&mut self, piece: &[u8]) -> Option<usize> {
+    pub(crate) fn last_end(&mut self, piece: &[u8]) -> Option<usize> {
         let mut end = None;
         for (at, byte) in piece.iter().enumerate() {
             if self.ends(*byte) {

@@ -83,7 +83,7 @@ pub fn parse(text: &str) -> Result<Offset, BadOffset> {
 }
 
 /// Parses a fork offset, which has the same forms as any other.
-pub fn parse_fork(text: &str) -> Result<Offset, BadOffset> {
+pub(crate) fn parse_fork(text: &str) -> Result<Offset, BadOffset> {
     parse(text)
 }
 

@@ -40,7 +40,7 @@ const MAGIC: &[u8; 8] = b"hwident2";
 
 impl Identity {
     /// A new member that belongs to no cluster.
-    pub fn new(env: &Env, node: NodeId) -> Identity {
+    pub(crate) fn new(env: &Env, node: NodeId) -> Identity {
         // Exclude 0, which could be mistaken for "none".
         let member = env.entropy.u64().max(1);
         Identity { node, member, cluster: None, bootstrapped: false, log_created: false, process: 0 }
@@ -249,25 +249,25 @@ pub(crate) struct Paths {
 }
 
 impl Paths {
-    pub fn lock(&self) -> PathBuf {
+    pub(crate) fn lock(&self) -> PathBuf {
         self.root.join("lock")
     }
-    pub fn identity(&self) -> PathBuf {
+    pub(crate) fn identity(&self) -> PathBuf {
         self.root.join("identity")
     }
-    pub fn log(&self) -> PathBuf {
+    pub(crate) fn log(&self) -> PathBuf {
         self.root.join("raft.redb")
     }
-    pub fn snapshots(&self) -> PathBuf {
+    pub(crate) fn snapshots(&self) -> PathBuf {
         self.root.join("snapshots")
     }
-    pub fn book(&self) -> PathBuf {
+    pub(crate) fn book(&self) -> PathBuf {
         self.root.join("peers")
     }
-    pub fn set_aside(&self) -> PathBuf {
+    pub(crate) fn set_aside(&self) -> PathBuf {
         self.root.join("set-aside")
     }
-    pub fn divergence_marker(&self) -> PathBuf {
+    pub(crate) fn divergence_marker(&self) -> PathBuf {
         self.root.join("state-apart")
     }
 }

@@ -16,6 +16,8 @@
 //! - `upgrade/`: cluster versions
 //! - `settings`, `callbacks`, `error`, `status`, `counters`: the types of the interface
 
+#![warn(unreachable_pub)]
+
 mod archive;
 mod barrier;
 mod callbacks;
@@ -59,14 +61,14 @@ pub use headwater_node_transport::{BoxError, ClusterId, Peer};
 pub use health::{
     LinkProblem, StoreSample, disk_stall, is_cut_off, link_problems, report_store, wants_store_samples,
 };
-pub use liveness::{Lease, STORE_FAILS, StoreHealth, UnresponsiveSession};
+pub use liveness::{Lease, STORE_FAILS, StoreHealth};
 pub use log::Log;
 pub use membership::{LostVoters, MAX_RESTART_GRACE, PendingVote};
 pub use metadata::Metadata;
 pub use peer::reach::{Obstacle, obstacle, wait_for_peers};
 pub use propose::{as_request, in_request};
 pub use quorum::{LAST_RESORT, LAST_RESORT_DELAY, NoQuorum};
-pub use removal::{NODE_REMOVED, RemovalError};
+pub use removal::NODE_REMOVED;
 pub use restore::{PeerProbe, probe_peer};
 pub use settings::{Settings, raft_heartbeat};
 pub use single_node::SURVIVOR_GRACE;
@@ -76,4 +78,3 @@ pub use upgrade::{
     finalize::FinalizeError,
     status::{NodeVersions, UpgradeStatus, VersionRange},
 };
-pub use wire::PROTOCOL;

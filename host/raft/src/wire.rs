@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// The newest peer protocol of this build. A cluster uses the protocol of its cluster version.
-pub const PROTOCOL: u8 = version::to_protocol(LATEST);
+pub(crate) const PROTOCOL: u8 = version::to_protocol(LATEST);
 
 /// Encodes a value whose layout is the same in all cluster versions.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {

@@ -25,7 +25,7 @@ pub(super) enum Effect {
 }
 
 impl Effect {
-    pub fn verb(&self) -> &'static str {
+    pub(crate) fn verb(&self) -> &'static str {
         match self {
             Effect::Rejects | Effect::RejectsAgain | Effect::RejectsDifferently => "rejects",
             Effect::FailsOn => "fails on",
@@ -64,7 +64,7 @@ struct Group {
 }
 
 impl Groups {
-    pub fn add(&mut self, effect: Effect, recorded: &Recorded<'_>, reason: &str) {
+    pub(crate) fn add(&mut self, effect: Effect, recorded: &Recorded<'_>, reason: &str) {
         let Recorded { class, request, age, .. } = *recorded;
         let own = ClassKey::of(request);
         let key = (effect, class.operation.as_str(), class.names.to_string(), class.clients);
@@ -77,7 +77,7 @@ impl Groups {
 
     /// Such as ``rejects appends to `/billing/` from 10.2.0.0/24, last seen 40 minutes ago: 403 closed``. `verb`
     /// stands for the effects in a last line that counts the omitted ones.
-    pub fn lines(self, verb: &str) -> Vec<String> {
+    pub(crate) fn lines(self, verb: &str) -> Vec<String> {
         let mut groups = BTreeMap::new();
         for ((effect, operation, ..), Part { class, age, reason }) in self.0 {
             let name = class.names.to_string();

@@ -16,28 +16,28 @@ pub(super) struct Layout {
 
 impl Layout {
     /// `owners` has the node of each sampled stream that has one.
-    pub fn new(mut candidates: Vec<Candidate>, owners: &[NodeId]) -> Layout {
+    pub(crate) fn new(mut candidates: Vec<Candidate>, owners: &[NodeId]) -> Layout {
         for candidate in &mut candidates {
             candidate.assigned = owners.iter().filter(|owner| **owner == candidate.id).count() as u64;
         }
         Layout { candidates, homes: BTreeMap::new(), groups: BTreeMap::new() }
     }
 
-    pub fn without(&self, lost: &[NodeId]) -> Layout {
+    pub(crate) fn without(&self, lost: &[NodeId]) -> Layout {
         let mut layout = self.clone();
         layout.candidates.retain(|candidate| !lost.contains(&candidate.id));
         layout
     }
 
     /// Takes a stream off its node.
-    pub fn remove(&mut self, node: Option<NodeId>) {
+    pub(crate) fn remove(&mut self, node: Option<NodeId>) {
         if let Some(candidate) = self.candidates.iter_mut().find(|candidate| Some(candidate.id) == node) {
             candidate.assigned = candidate.assigned.saturating_sub(1);
         }
     }
 
     /// Puts a stream on a node. The first of a group chooses its home.
-    pub fn add(&mut self, node: NodeId, group: Option<&Arc<str>>) {
+    pub(crate) fn add(&mut self, node: NodeId, group: Option<&Arc<str>>) {
         if let Some(candidate) = self.candidates.iter_mut().find(|candidate| candidate.id == node) {
             candidate.take();
         }
@@ -50,19 +50,19 @@ impl Layout {
     }
 
     /// Moves a stream from `owner` to `target`, or without one to the choice of the native rule.
-    pub fn assume(&mut self, owner: Option<NodeId>, target: Option<NodeId>) -> Option<NodeId> {
+    pub(crate) fn assume(&mut self, owner: Option<NodeId>, target: Option<NodeId>) -> Option<NodeId> {
         self.remove(owner);
         let node = target.or_else(|| least_ratio::choose(&self.candidates))?;
         self.add(node, None);
         Some(node)
     }
 
-    pub fn has_home(&self, group: Option<&Arc<str>>) -> bool {
+    pub(crate) fn has_home(&self, group: Option<&Arc<str>>) -> bool {
         group.is_some_and(|group| self.homes.contains_key(group))
     }
 
     /// Replaces the groups of the present cluster with these. A group that has no home here is at `previous`.
-    pub fn describe_groups(&self, context: &mut Context, previous: Option<NodeId>) {
+    pub(crate) fn describe_groups(&self, context: &mut Context, previous: Option<NodeId>) {
         let mut own_home = None;
         if let Some(group) = &mut context.group {
             own_home = self.homes.get(&group.prefix).copied();

@@ -6,6 +6,8 @@
 //!
 //! `simulate` and `timeline` need no cluster. They run a policy on described nodes, step by step or over time.
 
+#![warn(unreachable_pub)]
+
 mod causes;
 mod groups;
 mod layout;

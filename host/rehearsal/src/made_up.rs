@@ -107,7 +107,7 @@ pub(super) struct Suspicion<'a> {
 }
 
 impl Suspicion<'_> {
-    pub fn is_lift_of_route(&self) -> bool {
+    pub(crate) fn is_lift_of_route(&self) -> bool {
         self.effect == Effect::Admits && !self.made_up.is_part
     }
 }

@@ -26,16 +26,16 @@ struct Group {
 
 impl Moves {
     /// `now` is `None` for a refusal.
-    pub fn add(&mut self, name: Arc<str>, now: Option<NodeId>, next: NodeId) {
+    pub(crate) fn add(&mut self, name: Arc<str>, now: Option<NodeId>, next: NodeId) {
         self.moved.push((name, now, next));
     }
 
-    pub fn add_unchanged(&mut self, name: Arc<str>) {
+    pub(crate) fn add_unchanged(&mut self, name: Arc<str>) {
         self.unchanged.insert(name);
     }
 
     /// Such as ``places `/paid/` on node 3 instead of node 1``. Refused groups come first, then the largest.
-    pub fn lines(self) -> Vec<String> {
+    pub(crate) fn lines(self) -> Vec<String> {
         let mut groups = BTreeMap::<(&str, bool), Group>::new();
         for (name, now, next) in &self.moved {
             let group = groups.entry((self.prefix_of(name), now.is_none())).or_default();

@@ -52,7 +52,7 @@ struct Question {
 }
 
 impl<'a> Outages<'a> {
-    pub fn new(
+    pub(crate) fn new(
         placement: &'a dyn Placement,
         active: &'a View,
         next: &'a View,
@@ -70,7 +70,7 @@ impl<'a> Outages<'a> {
 
     /// Accounts for a stream of an earlier step, whose decisions are not kept, by the native rule. Otherwise every
     /// step would fill the same survivors first.
-    pub fn assume(&mut self, case: &Case) {
+    pub(crate) fn assume(&mut self, case: &Case) {
         let owner = owner(self.next, &case.stream);
         let Some(node) = self.intact.assume(owner, owner) else { return };
         for loss in &mut self.losses {
@@ -80,7 +80,7 @@ impl<'a> Outages<'a> {
     }
 
     /// Tries a stream in every outage. Returns the first that it must survive and does not, with the decision.
-    pub fn try_stream(&mut self, case: &Case, receiver: NodeId) -> Option<(String, Decision)> {
+    pub(crate) fn try_stream(&mut self, case: &Case, receiver: NodeId) -> Option<(String, Decision)> {
         let stream = &*case.stream;
         let owner = owner(self.next, stream);
         let context = self.next.context(self.placement, stream).ok();
@@ -121,7 +121,7 @@ impl<'a> Outages<'a> {
     }
 
     /// The reports, and a scenario of the first stream that is stranded or that the policy fails on.
-    pub fn finish(self) -> (Vec<Outage>, Option<String>) {
+    pub(crate) fn finish(self) -> (Vec<Outage>, Option<String>) {
         let mut reports = Vec::from_iter(self.losses.into_iter().map(|loss| loss.report));
         for report in &mut reports {
             report.find_busiest();

@@ -55,7 +55,7 @@ pub fn lifted_constraints(
 }
 
 impl<'a> Permissions<'a> {
-    pub fn new(placement: &'a dyn Placement, active: &'a View, next: &'a View) -> Permissions<'a> {
+    pub(crate) fn new(placement: &'a dyn Placement, active: &'a View, next: &'a View) -> Permissions<'a> {
         let mut nodes = Vec::from_iter(next.registered_nodes().map(|node| node.id));
 
         // A node that is down may return, but most of them are like another.
@@ -64,7 +64,7 @@ impl<'a> Permissions<'a> {
         Permissions { placement, active, next, nodes, groups: BTreeMap::new() }
     }
 
-    pub fn try_stream(&mut self, findings: &mut Findings, case: &Case, proposer: NodeId) {
+    pub(crate) fn try_stream(&mut self, findings: &mut Findings, case: &Case, proposer: NodeId) {
         if !self.active.is_enforced() {
             return;
         }
@@ -90,7 +90,7 @@ impl<'a> Permissions<'a> {
     }
 
     /// Such as ``permits node 3 for `/eu/a`, which is forbidden now: it needs region=eu``.
-    pub fn lines(self) -> Vec<String> {
+    pub(crate) fn lines(self) -> Vec<String> {
         let lines = self.groups.into_values().map(|Group { streams, nodes, reason }| {
             let nodes = describe_nodes(&nodes);
             format!("permits {nodes} for {}, which is forbidden now: {reason}", describe_streams(&streams))

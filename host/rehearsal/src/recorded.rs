@@ -26,7 +26,7 @@ pub(super) struct Recorded<'a> {
 
 impl<'a> Recorded<'a> {
     /// The verdict, if it tells this request from an equal one.
-    pub fn rejection(&self) -> Option<&'a RouteVerdict> {
+    pub(crate) fn rejection(&self) -> Option<&'a RouteVerdict> {
         Some(self.verdict).filter(|verdict| verdict.is_rejection())
     }
 }

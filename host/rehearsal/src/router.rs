@@ -22,7 +22,7 @@ pub(super) struct Problem {
 }
 
 impl Problem {
-    pub fn effect(&self) -> Effect {
+    pub(crate) fn effect(&self) -> Effect {
         if self.kind == RegressionKind::Rejected { Effect::Rejects } else { Effect::FailsOn }
     }
 }
@@ -60,7 +60,7 @@ pub(super) struct Routers<'a> {
 
 impl Routers<'_> {
     /// `last` is what the request got. Only one that was admitted can get worse.
-    pub fn compare(
+    pub(crate) fn compare(
         &self,
         node: NodeId,
         request: &SampledRequest,
@@ -77,7 +77,7 @@ impl Routers<'_> {
     }
 
     /// Whether a made-up request would be newly admitted, rejected or failed on, with the reason of the rejection.
-    pub fn effect(&self, node: NodeId, request: &SampledRequest) -> Option<(Effect, String)> {
+    pub(crate) fn effect(&self, node: NodeId, request: &SampledRequest) -> Option<(Effect, String)> {
         let harm = |problem: &Option<Problem>| problem.as_ref().map_or(Harm::None, |it| it.harm);
         let now = self.active.problem(node, request);
         let next = self.next.problem(node, request);
@@ -91,11 +91,11 @@ impl Routers<'_> {
     }
 
     /// Whether either policy's replay satisfies `test`.
-    pub fn any(&self, test: impl Fn(&RouteReplay) -> bool) -> bool {
+    pub(crate) fn any(&self, test: impl Fn(&RouteReplay) -> bool) -> bool {
         self.replays().any(test)
     }
 
-    pub fn replays(&self) -> impl Iterator<Item = &RouteReplay> {
+    pub(crate) fn replays(&self) -> impl Iterator<Item = &RouteReplay> {
         self.active.replay.iter().chain(&self.next.replay)
     }
 
@@ -204,11 +204,11 @@ pub(super) struct Router<'a> {
 }
 
 impl<'a> Router<'a> {
-    pub fn native(view: &'a View) -> Router<'a> {
+    pub(crate) fn native(view: &'a View) -> Router<'a> {
         Router { view, replay: None }
     }
 
-    pub fn of(policies: &Policies, view: &'a View) -> Result<Router<'a>, NotReady> {
+    pub(crate) fn of(policies: &Policies, view: &'a View) -> Result<Router<'a>, NotReady> {
         let policy = view.active_policy().policy;
         if policy == Digest::BUILTIN {
             return Ok(Router::native(view));
@@ -218,17 +218,21 @@ impl<'a> Router<'a> {
         Ok(Router { view, replay: Some(replay) })
     }
 
-    pub fn reads_requests(&self) -> bool {
+    pub(crate) fn reads_requests(&self) -> bool {
         self.replay.as_ref().is_some_and(RouteReplay::reads_requests)
     }
 
     /// The headers that the policy reads and that were not recorded with `request`.
-    pub fn unknown_headers(&self, request: &SampledRequest) -> BTreeSet<&str> {
+    pub(crate) fn unknown_headers(&self, request: &SampledRequest) -> BTreeSet<&str> {
         self.replay.as_ref().map(|replay| replay.unknown_headers(request)).unwrap_or_default()
     }
 
     /// The headers that were not recorded with a request, and may be the cause of its problem.
-    pub fn suspect_headers(&self, here: NodeId, Worse { request, problem, .. }: &Worse) -> Vec<String> {
+    pub(crate) fn suspect_headers(
+        &self,
+        here: NodeId,
+        Worse { request, problem, .. }: &Worse,
+    ) -> Vec<String> {
         let mut suspects = Vec::new();
         for header in self.unknown_headers(request) {
             // A reason may end with the headers that the policy has seen.
@@ -241,7 +245,7 @@ impl<'a> Router<'a> {
         suspects
     }
 
-    pub fn problem(&self, here: NodeId, request: &SampledRequest) -> Option<Problem> {
+    pub(crate) fn problem(&self, here: NodeId, request: &SampledRequest) -> Option<Problem> {
         match self.call(here, request)? {
             Ok(Action::Reject(status, reason)) => Some(Problem {
                 harm: Harm::Error,

@@ -26,7 +26,7 @@ pub(super) struct Case {
 
 impl Case {
     /// False if the stream is made up or deleted, and only stands for future ones.
-    pub fn exists(&self, view: &View) -> bool {
+    pub(crate) fn exists(&self, view: &View) -> bool {
         view.stream(self.stream.id).is_some_and(|stream| !stream.deleted)
     }
 }

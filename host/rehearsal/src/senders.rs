@@ -41,7 +41,7 @@ pub(super) struct Senders {
 }
 
 impl Senders {
-    pub fn new<'a>(
+    pub(crate) fn new<'a>(
         routers: &Routers<'_>,
         recorded: &[Recorded<'_>],
         routes: impl Iterator<Item = &'a RouteScope>,
@@ -126,7 +126,7 @@ impl Senders {
     }
 
     /// For each header, the request without it if it has it, and otherwise with it.
-    pub fn toggle_headers(&self, request: &SampledRequest) -> Vec<Sender> {
+    pub(crate) fn toggle_headers(&self, request: &SampledRequest) -> Vec<Sender> {
         let is_made_up = |request: &SampledRequest| {
             self.headers
                 .iter()
@@ -146,7 +146,7 @@ impl Senders {
     }
 
     /// The first stream of each kind gets all senders. Any other gets the common ones, and one that varies.
-    pub fn for_stream(&mut self, name: &str) -> impl Iterator<Item = &Sender> {
+    pub(crate) fn for_stream(&mut self, name: &str) -> impl Iterator<Item = &Sender> {
         let mut others = 0..self.others.len();
         if !others.is_empty() && !self.is_new_kind(name) {
             let index = hash(name) as usize % others.len();

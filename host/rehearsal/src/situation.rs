@@ -49,7 +49,7 @@ pub(super) struct Participants<'a> {
 
 impl Situation {
     /// What the policy of `view` decides. `None` if a cluster would not call it.
-    pub fn decide(
+    pub(crate) fn decide(
         self,
         view: &View,
         placement: &dyn Placement,

@@ -1,5 +1,7 @@
 //! Disaster recovery tools that work on a store: restore, backup and verify.
 
+#![warn(unreachable_pub)]
+
 pub mod backup;
 mod restore;
 mod resume;

@@ -15,7 +15,7 @@ use std::time::Duration;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Parses `NAME=URL`.
-pub fn named_address(text: &str) -> Result<(String, String), String> {
+pub(crate) fn named_address(text: &str) -> Result<(String, String), String> {
     let (name, url) =
         text.trim().split_once('=').ok_or("expected NAME=URL, such as internal=http://10.0.0.1:4437")?;
     let is_valid = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
@@ -32,7 +32,7 @@ pub fn named_address(text: &str) -> Result<(String, String), String> {
 }
 
 /// Rejects duplicate names and too many addresses.
-pub fn by_name(addresses: &[(String, String)]) -> Result<BTreeMap<String, String>, ConfigError> {
+pub(crate) fn by_name(addresses: &[(String, String)]) -> Result<BTreeMap<String, String>, ConfigError> {
     if addresses.len() > MAX_ADDRESSES {
         return Err(ConfigError(format!("--advertise-named accepts at most {MAX_ADDRESSES} addresses")));
     }
@@ -46,7 +46,7 @@ pub fn by_name(addresses: &[(String, String)]) -> Result<BTreeMap<String, String
 }
 
 /// Parses an IP address or a network in CIDR notation.
-pub fn network(text: &str) -> Result<IpNet, String> {
+pub(crate) fn network(text: &str) -> Result<IpNet, String> {
     let text = text.trim();
     let network = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
     let network = network.map_err(|_| "expected an IP address or a network, such as 10.0.0.0/8")?;
@@ -60,7 +60,7 @@ pub fn network(text: &str) -> Result<IpNet, String> {
 }
 
 /// Publishes a session's addresses once the cluster version allows it.
-pub async fn advertise(env: Env, metadata: Metadata, addresses: BTreeMap<String, String>) {
+pub(crate) async fn advertise(env: Env, metadata: Metadata, addresses: BTreeMap<String, String>) {
     if addresses.is_empty() {
         return;
     }

@@ -24,7 +24,7 @@ const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// The last entry that the store knows to be committed. Fails if a restore has replaced the cluster, or if the
 /// store is older than the data directory.
-pub async fn committed(
+pub(crate) async fn committed(
     env: &Env,
     store: &Store,
     data: &Path,
@@ -39,7 +39,7 @@ pub async fn committed(
 }
 
 /// Writes the archive, from the time when the store is known to be the cluster's.
-pub async fn run(parts: Arc<Components>, archiver: Archiver) {
+pub(crate) async fn run(parts: Arc<Components>, archiver: Archiver) {
     parts.registered().await;
     let record =
         position::record(parts.env.clone(), parts.settings.node.data.clone(), parts.metadata.clone());
@@ -47,7 +47,7 @@ pub async fn run(parts: Arc<Components>, archiver: Archiver) {
 }
 
 /// Deletes the archives that restores have left, once the store is known to be the cluster's.
-pub async fn clean_up(parts: Arc<Components>) {
+pub(crate) async fn clean_up(parts: Arc<Components>) {
     parts.registered().await;
     while let Err(error) = auto::delete_leftovers(&parts.stores.main).await {
         tracing::warn!(
@@ -58,7 +58,7 @@ pub async fn clean_up(parts: Arc<Components>) {
 }
 
 /// The guard of the node's deletions, which checks this archive.
-pub fn deleter(metadata: &Metadata, archive: &Archive) -> Deleter {
+pub(crate) fn deleter(metadata: &Metadata, archive: &Archive) -> Deleter {
     let store = archive.store().clone();
     let archive = archive.clone();
     let log = metadata.clone();
@@ -76,12 +76,12 @@ pub fn deleter(metadata: &Metadata, archive: &Archive) -> Deleter {
 }
 
 /// `--wal-interval`, or the default of the WAL's store.
-pub fn wal_interval(parts: &Components) -> Duration {
+pub(crate) fn wal_interval(parts: &Components) -> Duration {
     parts.settings.storage.wal_interval.unwrap_or(parts.stores.wal().default_wal_interval())
 }
 
 /// The task that logs recent segments in a session's WAL.
-pub fn recent_segments(parts: &Components, wal: &Wal) -> BoxFuture<'static, ()> {
+pub(crate) fn recent_segments(parts: &Components, wal: &Wal) -> BoxFuture<'static, ()> {
     let place = if parts.stores.separate().is_some() {
         WalPlace::Separate
     } else if parts.stores.main.is_database() {
@@ -97,7 +97,7 @@ pub fn recent_segments(parts: &Components, wal: &Wal) -> BoxFuture<'static, ()> 
 }
 
 /// Waits until the archive has this node's session. An automatic restore waits for no session that it lacks.
-pub async fn announce_session(parts: &Components) {
+pub(crate) async fn announce_session(parts: &Components) {
     let index = parts.metadata.view().index();
     while let Err(why) = parts.metadata.archive(index).await {
         tracing::warn!(%why, "cannot serve yet: waiting for the session to be archived");
@@ -106,7 +106,7 @@ pub async fn announce_session(parts: &Components) {
 
 /// Archives before the node exits, so that its WAL holds nothing that a restore needs. With the end of the session, a
 /// restore also needs no access to a separate WAL store, and an automatic one finds no session to wait for.
-pub async fn flush(parts: &Components) {
+pub(crate) async fn flush(parts: &Components) {
     let archived = if parts.stores.separate().is_some() || parts.settings.mode().restores_itself() {
         parts.metadata.archive(parts.metadata.view().index()).await
     } else {
@@ -118,7 +118,7 @@ pub async fn flush(parts: &Components) {
 }
 
 /// Waits for the address of another node, and names `headwater restore` if it takes long.
-pub async fn with_restore_hint<T>(env: &Env, step: impl Future<Output = T>) -> T {
+pub(crate) async fn with_restore_hint<T>(env: &Env, step: impl Future<Output = T>) -> T {
     let mut step = Box::pin(step);
     if let Some(done) = env.timeout(HINT_DELAY, &mut step).await {
         return done;
@@ -132,13 +132,13 @@ pub async fn with_restore_hint<T>(env: &Env, step: impl Future<Output = T>) -> T
 }
 
 /// Resolves when a restore has replaced this node's cluster.
-pub async fn superseded(parts: &Components, archiver: &Archiver) {
+pub(crate) async fn superseded(parts: &Components, archiver: &Archiver) {
     archiver.superseded().await;
     log_superseded(parts);
 }
 
 /// Like [`superseded`], but asks once, without waiting for the next poll.
-pub async fn is_superseded(parts: &Components) -> bool {
+pub(crate) async fn is_superseded(parts: &Components) -> bool {
     let archive = Archive::new(&parts.stores.main, parts.metadata.status().cluster);
     let is_superseded =
         matches!(parts.env.timeout(SUPERSEDED_TIMEOUT, archive.is_superseded()).await, Some(Ok(true)));

@@ -17,7 +17,7 @@ const MAX_REPAIRS: u32 = 6;
 
 /// Cheap to clone.
 #[derive(Clone)]
-pub struct Audit {
+pub(crate) struct Audit {
     parts: Arc<Components>,
     archiver: Archiver,
     generation: Generation,
@@ -26,12 +26,12 @@ pub struct Audit {
 }
 
 impl Audit {
-    pub fn new(parts: Arc<Components>, archiver: Archiver, generation: Generation) -> Audit {
+    pub(crate) fn new(parts: Arc<Components>, archiver: Archiver, generation: Generation) -> Audit {
         Audit { parts, archiver, generation, repairing: Arc::default() }
     }
 
     /// Checks while this node is the leader, until cancelled. Needs a session.
-    pub async fn run(self) {
+    pub(crate) async fn run(self) {
         let mut scrub = Scrub::gradual(&self.parts.stores.main);
         loop {
             self.parts.env.clock.sleep(INTERVAL).await;
@@ -44,7 +44,7 @@ impl Audit {
     }
 
     /// Checks once more, if no other voter has a copy. Needs a session.
-    pub async fn before_stop(&self) {
+    pub(crate) async fn before_stop(&self) {
         let env = &self.parts.env;
         if self.parts.metadata.is_sole_voter()
             && let Some(lost) = self.find_any_loss().await
@@ -55,7 +55,7 @@ impl Audit {
     }
 
     /// Waits for a repair that is in progress.
-    pub async fn finish_repair(&self) {
+    pub(crate) async fn finish_repair(&self) {
         self.parts.env.timeout(REPAIR_TIMEOUT, self.repairing.lock()).await;
     }
 

@@ -10,7 +10,7 @@ use headwater_node_store::Store;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-pub struct NodeCallbacks {
+pub(crate) struct NodeCallbacks {
     pub policies: Arc<Policies>,
     pub store: Store,
     pub env: Env,

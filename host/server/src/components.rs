@@ -69,13 +69,13 @@ pub struct Components {
 
 impl Components {
     /// Builds an RPC client.
-    pub fn peer_client(&self) -> PeerClient {
+    pub(crate) fn peer_client(&self) -> PeerClient {
         let local = LocalService::new(self, None);
         PeerClient::new(self.node, self.env.clone(), self.metadata.clone(), Arc::new(local))
     }
 
     /// Builds a controller. All controllers of one node share their state.
-    pub fn controller(&self) -> Arc<Controller> {
+    pub(crate) fn controller(&self) -> Arc<Controller> {
         Arc::new(Controller {
             max_open: self.settings.storage.max_open,
             lock: self.lock.clone(),
@@ -93,7 +93,7 @@ impl Components {
     }
 
     /// Builds the state of the admin API, with a new diagnosis.
-    pub fn admin_state(&self) -> AdminState {
+    pub(crate) fn admin_state(&self) -> AdminState {
         let diagnosis = Arc::new(Diagnosis::new(DiagnosisSources {
             node: self.node,
             env: self.env.clone(),
@@ -145,7 +145,7 @@ impl Components {
     }
 
     /// The registered session of this process.
-    pub fn own_session(&self, view: &View) -> Option<Session> {
+    pub(crate) fn own_session(&self, view: &View) -> Option<Session> {
         view.node(self.node)?.live.as_ref().filter(|live| live.nonce == self.nonce).map(|live| live.session)
     }
 
@@ -155,7 +155,7 @@ impl Components {
     }
 
     /// Warns about flags that the replicated node settings override.
-    pub fn warn_of_ignored_flags(&self) {
+    pub(crate) fn warn_of_ignored_flags(&self) {
         let view = self.metadata.view();
         let Some(node) = view.node(self.node) else { return };
         // The defaults do not count as explicit flags.

@@ -4,7 +4,8 @@ mod generated;
 mod grants;
 mod placeholder;
 
-pub use grants::{Grant, record_keys};
+pub(crate) use grants::Grant;
+pub(crate) use grants::record_keys;
 
 use crate::config::ConfigError;
 use crate::secret::Secret;
@@ -23,7 +24,7 @@ const ROTATION: &str =
     "If a cluster already uses this secret, rotate it (docs/tls.md#rotate-the-cluster-secret)";
 
 /// A node's secrets, tokens and certificates.
-pub struct Credentials {
+pub(crate) struct Credentials {
     pub secret: Vec<u8>,
     pub secondary_secret: Option<Vec<u8>>,
     pub tls: Tls,
@@ -41,7 +42,7 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    pub fn load(settings: &Settings, env: &Env) -> Result<Credentials, NodeError> {
+    pub(crate) fn load(settings: &Settings, env: &Env) -> Result<Credentials, NodeError> {
         let mut values = Vec::new();
         for secret in Secret::ALL {
             values.extend(Value::read(settings, env, secret).map_err(NodeError::Secret)?);
@@ -74,7 +75,7 @@ impl Credentials {
 }
 
 /// Checks the secrets that are in variables or in readable files.
-pub fn check_readable(settings: &Settings, env: &Env) -> Result<(), ConfigError> {
+pub(crate) fn check_readable(settings: &Settings, env: &Env) -> Result<(), ConfigError> {
     let read = |secret| Value::read(settings, env, secret).ok().flatten();
     check_all(&Vec::from_iter(Secret::ALL.into_iter().filter_map(read)), settings)
 }
@@ -88,7 +89,7 @@ fn check_all(values: &[Value], settings: &Settings) -> Result<(), ConfigError> {
 }
 
 /// Returns `None` without `--auth required`.
-pub async fn load_auth(
+pub(crate) async fn load_auth(
     settings: &Settings,
     credentials: &mut Credentials,
     env: &Env,

@@ -10,7 +10,7 @@ use std::time::Duration;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Retries until the node's labels have every flag that no operator has overridden. Other labels stay.
-pub async fn apply_changed(parts: Arc<Components>, session: Session) {
+pub(crate) async fn apply_changed(parts: Arc<Components>, session: Session) {
     while let Some(labels) = wanted(&parts) {
         let command =
             Command::SetNode { node: parts.node, slots: None, labels: Some(labels.clone()), draining: None };

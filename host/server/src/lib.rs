@@ -3,6 +3,8 @@
 //! `process.rs` is the life of a `serve` process. It starts a node (`start/`), which verifies the store
 //! (`store_check/`), registers a session (`session.rs`) and then serves (`serving.rs`).
 
+#![warn(unreachable_pub)]
+
 mod addresses;
 mod archive;
 mod audit;
@@ -39,7 +41,7 @@ pub use headwater_node_raft::DirError;
 pub use initial_policy::PolicyFlags;
 pub use memory::MemoryLimit;
 pub use process::run;
-pub use removal::exit_if_removed;
+pub(crate) use removal::exit_if_removed;
 pub use session::SessionError;
 pub use settings::{Platform, Settings, SingleDefaults};
 pub use start::{BootstrapError, start};

@@ -9,7 +9,10 @@ const MAX_PEER_RTT: Duration = Duration::from_millis(400);
 const ROUND_TRIPS_PER_EVICTION: u32 = 16;
 
 /// Validates `--peer-rtt` and returns the Raft heartbeat interval.
-pub fn raft_heartbeat(evict_after: Duration, peer_rtt: Option<Duration>) -> Result<Duration, ConfigError> {
+pub(crate) fn raft_heartbeat(
+    evict_after: Duration,
+    peer_rtt: Option<Duration>,
+) -> Result<Duration, ConfigError> {
     let rtt = peer_rtt.unwrap_or_default();
     let given = show_duration(rtt);
     if rtt > MAX_PEER_RTT {

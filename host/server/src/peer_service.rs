@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub struct LocalService {
+pub(crate) struct LocalService {
     pub policies: Arc<Policies>,
     pub streams: Arc<ArcSwapOption<Streams>>,
     pub movement: Arc<Movement>,
@@ -37,7 +37,7 @@ pub struct LocalService {
 
 impl LocalService {
     /// The service of a node that has started.
-    pub fn new(parts: &Components, diagnosis: Option<Arc<Diagnosis>>) -> LocalService {
+    pub(crate) fn new(parts: &Components, diagnosis: Option<Arc<Diagnosis>>) -> LocalService {
         LocalService {
             policies: parts.policies.clone(),
             streams: parts.streams.clone(),

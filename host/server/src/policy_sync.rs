@@ -22,7 +22,7 @@ const SWITCH_TIMEOUT: Duration = Duration::from_secs(30);
 const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Runs until the metadata log shuts down.
-pub async fn follow(
+pub(crate) async fn follow(
     env: Env,
     metadata: Metadata,
     policies: Arc<Policies>,
@@ -82,13 +82,17 @@ fn retry_missing(env: &Env, metadata: &Metadata, policies: &Arc<Policies>, compi
 }
 
 /// Queues a policy for compilation. Does nothing if it is ready or broken.
-pub async fn compile(env: &Env, policies: Arc<Policies>, digest: Digest, component: Bytes) {
+pub(crate) async fn compile(env: &Env, policies: Arc<Policies>, digest: Digest, component: Bytes) {
     // The failure is logged, and `follow` retries.
     let _ = compile_by(env, digest, move || policies.prepare(digest, component)).await;
 }
 
 /// Compiles the active policy of a state ahead of the queue, and prepares its configuration.
-pub async fn compile_active(env: &Env, policies: &Arc<Policies>, state: &State) -> Result<(), NotReady> {
+pub(crate) async fn compile_active(
+    env: &Env,
+    policies: &Arc<Policies>,
+    state: &State,
+) -> Result<(), NotReady> {
     let digest = state.active_policy().policy;
     let Some(active) = state.policy(digest) else { return Ok(()) };
     let component = active.component.clone();
@@ -105,7 +109,7 @@ pub async fn compile_active(env: &Env, policies: &Arc<Policies>, state: &State) 
 /// Waits until this node routes with the active policy, so that its first request does not wait for the compiler.
 ///
 /// Gives up if the compilation fails: the node must still start, and [`follow`] retries.
-pub async fn load_active(env: &Env, metadata: &Metadata, policies: &Arc<Policies>, compiled: &Notify) {
+pub(crate) async fn load_active(env: &Env, metadata: &Metadata, policies: &Arc<Policies>, compiled: &Notify) {
     let mut view = metadata.view();
     while !is_loaded(policies, &view) {
         let activation = view.active_policy().index;

@@ -44,7 +44,7 @@ async fn is_removed(parts: &Components) -> bool {
 }
 
 /// Turns the startup error of a removed node into the exit of a node that is removed while it runs.
-pub fn exit_if_removed(node: NodeId, error: NodeError) -> Result<Exit, NodeError> {
+pub(crate) fn exit_if_removed(node: NodeId, error: NodeError) -> Result<Exit, NodeError> {
     match error {
         NodeError::Start(StartError::Refused(why)) if why == NODE_REMOVED => Ok(exit(node)),
         error => Err(error),

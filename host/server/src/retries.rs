@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 /// The failures of one step. Only the first is logged, because an outage would otherwise flood the log.
-pub struct Retries<'a> {
+pub(crate) struct Retries<'a> {
     env: &'a Env,
     step: &'static str,
     interval: Duration,
@@ -13,17 +13,17 @@ pub struct Retries<'a> {
 }
 
 impl<'a> Retries<'a> {
-    pub fn new(env: &'a Env, step: &'static str, interval: Duration) -> Retries<'a> {
+    pub(crate) fn new(env: &'a Env, step: &'static str, interval: Duration) -> Retries<'a> {
         Retries { env, step, interval, has_failed: false }
     }
 
     /// Whether an earlier attempt has failed.
-    pub fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.has_failed
     }
 
     /// Records a failure, and waits until the next attempt is due.
-    pub async fn wait(&mut self, why: impl Display) {
+    pub(crate) async fn wait(&mut self, why: impl Display) {
         if !self.has_failed {
             tracing::warn!(%why, "cannot register yet: {}", self.step);
             self.has_failed = true;

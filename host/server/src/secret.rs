@@ -65,7 +65,7 @@ pub(crate) enum Secret {
 }
 
 impl Secret {
-    pub const ALL: [Secret; 6] = [
+    pub(crate) const ALL: [Secret; 6] = [
         Secret::Cluster,
         Secret::SecondaryCluster,
         Secret::AdminToken,
@@ -75,7 +75,7 @@ impl Secret {
     ];
 
     /// Its name in messages.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Secret::Cluster => "the cluster secret",
             Secret::SecondaryCluster => "the secondary cluster secret",
@@ -87,7 +87,7 @@ impl Secret {
     }
 
     /// The variable that holds it. With `_FILE`, this is the variable of [`Secret::flag`].
-    pub fn variable(self) -> &'static str {
+    pub(crate) fn variable(self) -> &'static str {
         match self {
             Secret::Cluster => "HEADWATER_CLUSTER_SECRET",
             Secret::SecondaryCluster => "HEADWATER_SECONDARY_SECRET",
@@ -99,7 +99,7 @@ impl Secret {
     }
 
     /// The flag that names its file.
-    pub fn flag(self) -> &'static str {
+    pub(crate) fn flag(self) -> &'static str {
         match self {
             Secret::Cluster => "--cluster-secret-file",
             Secret::SecondaryCluster => "--secondary-secret-file",
@@ -110,7 +110,7 @@ impl Secret {
         }
     }
 
-    pub fn is_app_token(self) -> bool {
+    pub(crate) fn is_app_token(self) -> bool {
         matches!(self, Secret::AppToken | Secret::SecondaryAppToken)
     }
 }

@@ -71,7 +71,7 @@ fn warn_of_shared_address(parts: &Components, session: Session) {
 }
 
 /// What the startup passes on to the sessions.
-pub struct Started {
+pub(crate) struct Started {
     pub start: Start,
     pub archiver: Archiver,
     pub audit: Audit,
@@ -124,7 +124,7 @@ impl headwater_node_stream::Lease for SessionLease {
 }
 
 /// Serves until `stop` resolves or the node may not serve any more.
-pub async fn serve(
+pub(crate) async fn serve(
     parts: &Arc<Components>,
     started: &Started,
     client: Arc<dyn Listener>,
@@ -240,7 +240,7 @@ fn next_epoch(parts: &Components, ended: Session) -> Epoch {
 }
 
 /// Stops serving the current session's streams without flushing them.
-pub async fn abandon_streams(parts: &Components) {
+pub(crate) async fn abandon_streams(parts: &Components) {
     parts.frontend.set_streams(None);
     if let Some(streams) = parts.streams.swap(None) {
         streams.shutdown(Duration::ZERO).await;

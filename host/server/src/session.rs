@@ -59,7 +59,7 @@ pub struct Registration {
 }
 
 /// The epoch of a process's first session, given its clock at startup.
-pub fn first_epoch(clock: Epoch, metadata: &Metadata) -> Epoch {
+pub(crate) fn first_epoch(clock: Epoch, metadata: &Metadata) -> Epoch {
     let epoch = Epoch(metadata.process_epoch());
     if epoch.0 > clock.0 + 1_000 {
         let behind = format_skew(epoch.0 - clock.0);
@@ -70,7 +70,7 @@ pub fn first_epoch(clock: Epoch, metadata: &Metadata) -> Epoch {
 
 /// Registers at `epoch`, or at the next free one when a process of the same millisecond has it.
 /// Starts the WAL in `store`. Waits for a quorum as long as it takes.
-pub async fn register(
+pub(crate) async fn register(
     env: &Env,
     metadata: &Metadata,
     store: &Store,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 /// Bound sockets, which close with their last clone.
 #[derive(Clone)]
-pub struct Sockets {
+pub(crate) struct Sockets {
     pub client: Socket,
     pub admin: Socket,
     /// What the client socket responds to `/__ds/started`.
@@ -17,10 +17,10 @@ pub struct Sockets {
 }
 
 #[derive(Clone)]
-pub struct Socket(Arc<dyn Listener>);
+pub(crate) struct Socket(Arc<dyn Listener>);
 
 impl Sockets {
-    pub async fn bind(env: &Env, settings: &Settings) -> Result<Sockets, NodeError> {
+    pub(crate) async fn bind(env: &Env, settings: &Settings) -> Result<Sockets, NodeError> {
         let client = bind(env, settings.client.listen, "--listen").await?;
         let admin = bind(env, settings.admin.admin, "--admin").await?;
         Ok(Sockets { client, admin, started: StartedFlag::default() })

@@ -15,7 +15,7 @@ const MAX_PUBLISH_INTERVAL: Duration = Duration::from_secs(60);
 const QUORUM_WAIT: Duration = Duration::from_secs(2);
 
 /// Retries transient, permission and capacity errors until the timeout.
-pub async fn retry<T, F>(env: &Env, request: impl Fn() -> F) -> Result<T, StoreError>
+pub(crate) async fn retry<T, F>(env: &Env, request: impl Fn() -> F) -> Result<T, StoreError>
 where
     F: Future<Output = Result<T, StoreError>>,
 {
@@ -40,7 +40,7 @@ where
 
 /// Probes the store. A node that `has_log` starts on a full store: an earlier process probed it, and only running
 /// nodes can free space.
-pub async fn probe(env: &Env, store: &Store, has_log: bool) -> Result<(), StoreError> {
+pub(crate) async fn probe(env: &Env, store: &Store, has_log: bool) -> Result<(), StoreError> {
     let request = || async {
         match store.probe().await {
             Err(StoreError::Full(reason)) if has_log => {
@@ -59,7 +59,7 @@ pub async fn probe(env: &Env, store: &Store, has_log: bool) -> Result<(), StoreE
 /// Publishes the peer address once the store is verified. Verifying needs a quorum, so a node without one
 /// publishes earlier: its peers may have no other way to find it. It does so again for each new session, because
 /// the leader deletes the addresses of nodes that have departed.
-pub async fn publish(parts: Arc<Components>, address: String) {
+pub(crate) async fn publish(parts: Arc<Components>, address: String) {
     let env = &parts.env;
     while env.timeout(QUORUM_WAIT, parts.registered()).await.is_none() && parts.metadata.status().quorum {}
     loop {

@@ -8,7 +8,7 @@ use headwater_node_store::{StoreError, Stores};
 use headwater_node_stream::log::settle;
 
 /// Returns `stores` with the WAL store at `url`, which is claimed for the cluster if it is empty.
-pub async fn open(env: &Env, stores: &Stores, url: &str, has_log: bool) -> Result<Stores, NodeError> {
+pub(crate) async fn open(env: &Env, stores: &Stores, url: &str, has_log: bool) -> Result<Stores, NodeError> {
     let opened = async {
         let store = stores.open_wal_store(url)?;
         probe(env, &store, has_log).await?;
@@ -21,7 +21,7 @@ pub async fn open(env: &Env, stores: &Stores, url: &str, has_log: bool) -> Resul
 }
 
 /// Fails if this process could not recover the WAL of the running process that it is about to replace.
-pub async fn check_predecessor(parts: &Components) -> Result<(), StoreError> {
+pub(crate) async fn check_predecessor(parts: &Components) -> Result<(), StoreError> {
     let view = parts.metadata.view();
     let location = view.session_of(parts.node).and_then(|session| view.wal_store(session));
     parts.stores.find_wal(location).await.map(drop)
@@ -29,7 +29,7 @@ pub async fn check_predecessor(parts: &Components) -> Result<(), StoreError> {
 
 /// Makes the location of a new session's WAL known to any successor and any restore. Until then, the session must
 /// not serve. Returns false if it ends first.
-pub async fn record(parts: &Components, session: Session) -> Result<bool, NodeError> {
+pub(crate) async fn record(parts: &Components, session: Session) -> Result<bool, NodeError> {
     let Some((location, _)) = parts.stores.separate() else { return Ok(true) };
     let metadata = parts.metadata.under(session);
     let recorded = async {

@@ -16,13 +16,14 @@
 //! - `object`: stream-major data objects
 //! - `tail`, `cache`: in-memory bytes
 //! - `memory`: the size of each cache and queue
-//! - `compact`, `collect`: space management
+//! - `collect`: deletes unused objects
+
+#![warn(unreachable_pub)]
 
 mod backend;
 mod bucket;
 pub mod cache;
 pub mod collect;
-pub mod compact;
 mod error;
 mod format;
 pub mod layout;
@@ -55,5 +56,5 @@ pub use store::set::{StoreOpener, Stores};
 pub use store::{Kind, Store, StoreError};
 pub use wal::erase::{CutError, cut_wal, is_wal_erased};
 pub use wal::pacer::Pacer;
-pub use wal::writer::{TrimmedGroups, is_wal_idle, look_for_seal, wal_started};
+pub use wal::writer::{is_wal_idle, look_for_seal, wal_started};
 pub use wal::{Permit, Record, Sink, Ticket, Wal, WalError, WalSettings};

@@ -9,19 +9,19 @@ use headwater_node_metadata::{Run, State, StreamId};
 use std::time::Duration;
 
 /// How far a new run's timestamp may follow its first record. A timely commit stays within this.
-pub const COMMIT_SPAN: Duration = Duration::from_secs(11);
+pub(crate) const COMMIT_SPAN: Duration = Duration::from_secs(11);
 /// The part of the tolerance that commits and the trim interval use up.
 const RESERVED_SECONDS: u64 = 15;
 /// Compaction allows for an age limit of this or more being set later.
 const ASSUMED_LIMIT_SECONDS: u64 = 86_400;
 
 /// Whether data objects also record the seconds in which appends were accepted.
-pub fn stores_times(state: &State) -> bool {
+pub(crate) fn stores_times(state: &State) -> bool {
     state.version() >= V16
 }
 
 /// The timestamp of recovered records, in Unix milliseconds.
-pub fn recovered_at(records: &[RecordMeta], now_ms: u64) -> u64 {
+pub(crate) fn recovered_at(records: &[RecordMeta], now_ms: u64) -> u64 {
     let due =
         records.first().map_or(now_ms, |first| first.time_ms.saturating_add(COMMIT_SPAN.as_secs() * 1000));
     records.iter().map(|record| record.time_ms).fold(due, u64::max).min(now_ms)
@@ -32,14 +32,14 @@ pub fn recovered_at(records: &[RecordMeta], now_ms: u64) -> u64 {
 /// A run does not record when it began, so windows are aligned powers of two. They nest, and repeated merges
 /// never move a timestamp out of its window.
 #[derive(Clone, Copy)]
-pub struct MergeWindows {
+pub(crate) struct MergeWindows {
     limit: u64,
     now: u64,
 }
 
 impl MergeWindows {
     /// Uses the shortest age limit of the stream and of the forks that still inherit data.
-    pub fn of(state: &State, stream: StreamId, now_ms: u64) -> MergeWindows {
+    pub(crate) fn of(state: &State, stream: StreamId, now_ms: u64) -> MergeWindows {
         let limit_of = |id| state.retention(id).age.unwrap_or(u64::MAX);
         let mut limit = limit_of(stream).min(ASSUMED_LIMIT_SECONDS);
         let mut sources = vec![stream];
@@ -55,12 +55,12 @@ impl MergeWindows {
     }
 
     /// Identifies the current window. When it changes, a window has ended and older ones may have grown.
-    pub fn current(self) -> u64 {
+    pub(crate) fn current(self) -> u64 {
         self.end(u32::try_from(self.now).unwrap_or(u32::MAX))
     }
 
     /// Groups runs by window, and says for each group whether its window has ended.
-    pub fn split(self, runs: &[Run]) -> impl Iterator<Item = (&[Run], bool)> {
+    pub(crate) fn split(self, runs: &[Run]) -> impl Iterator<Item = (&[Run], bool)> {
         let groups = runs.chunk_by(move |a, b| self.end(a.written) == self.end(b.written));
         groups.map(move |runs| (runs, self.end(runs[0].written) < self.now))
     }

@@ -17,6 +17,8 @@
 //! - `traffic`: rates per stream, for policies and `headwater top`
 //! - [`log`]: the interface to the replicated metadata
 
+#![warn(unreachable_pub)]
+
 mod age;
 pub mod api;
 mod closing;
@@ -42,7 +44,8 @@ pub use deleter::Deleter;
 pub use lifecycle::expiry::is_renewed_by_reads;
 pub use lifecycle::place::should_reopen_here;
 pub use lifecycle::recover;
-pub use lifecycle::recover::{RecoverError, Recovery};
+pub(crate) use lifecycle::recover::RecoverError;
+pub use lifecycle::recover::Recovery;
 pub use lifecycle::release::TransferOutcome;
 pub use lifecycle::step::{has_to_be_placed, may_revive};
 pub use load::StreamLoad;

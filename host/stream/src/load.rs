@@ -31,7 +31,7 @@ impl StreamLoad {
 
 /// The previous sample.
 #[derive(Default)]
-pub struct LoadSample {
+pub(crate) struct LoadSample {
     pub at: Duration,
     appends: u64,
     bytes: u64,

@@ -52,12 +52,12 @@ pub(crate) struct Losses {
 }
 
 impl Losses {
-    pub fn new(log: Arc<dyn Log>, store: &Store, counters: Arc<Counters>) -> Losses {
+    pub(crate) fn new(log: Arc<dyn Log>, store: &Store, counters: Arc<Counters>) -> Losses {
         Losses { log, checker: PieceChecker::new(store), counters, entries: Mutex::default() }
     }
 
     /// Whether a piece that failed to read is lost. Otherwise it has been replaced, or is readable again.
-    pub async fn confirm(&self, id: StreamId, piece: Piece) -> Result<bool, StreamError> {
+    pub(crate) async fn confirm(&self, id: StreamId, piece: Piece) -> Result<bool, StreamError> {
         if !is_needed(&self.log.view(), id, &piece) {
             return Ok(false);
         }
@@ -69,7 +69,7 @@ impl Losses {
     }
 
     /// Records pieces whose loss the store has confirmed. Returns whether a stream still needs any of them.
-    pub async fn record(&self, failed: &[(StreamId, Piece, ReadError)]) -> Result<bool, StreamError> {
+    pub(crate) async fn record(&self, failed: &[(StreamId, Piece, ReadError)]) -> Result<bool, StreamError> {
         // An object is unlinked before it is deleted, so a later view tells garbage collection from loss.
         let barrier = self.log.barrier().await;
         barrier.map_err(|_| StreamError::unavailable("cannot locate the data: the cluster has no quorum"))?;
@@ -91,7 +91,11 @@ impl Losses {
     }
 
     /// Shortens a read so that it ends before known loss. Fails if the read starts there.
-    pub async fn stop_before(&self, id: StreamId, pieces: &mut Vec<chain::Piece>) -> Result<(), StreamError> {
+    pub(crate) async fn stop_before(
+        &self,
+        id: StreamId,
+        pieces: &mut Vec<chain::Piece>,
+    ) -> Result<(), StreamError> {
         while let Some(index) = self.first_listed(id, pieces) {
             let chain::Piece { run, from, .. } = pieces[index];
             match Box::pin(self.recheck(id, Piece::Run(run))).await {

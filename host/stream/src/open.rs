@@ -36,7 +36,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 
 /// Why a stream is no longer open locally.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ended {
+pub(crate) enum Ended {
     /// Flushed and released.
     Released,
     /// Deleted.
@@ -47,7 +47,7 @@ pub enum Ended {
 
 /// The lifecycle phase of an open stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Phase {
+pub(crate) enum Phase {
     /// Accepting reads and appends.
     Serving,
     /// Flushing before release. Accepts no appends.
@@ -61,7 +61,7 @@ pub enum Phase {
 
 /// The state that watchers of an open stream see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Published {
+pub(crate) struct Published {
     /// End of the durable, readable bytes.
     pub durable: Position,
     /// Closed for appends, durably; `durable` is the end.
@@ -75,7 +75,7 @@ pub struct Published {
 }
 
 /// A stream that this session has open.
-pub struct OpenStream {
+pub(crate) struct OpenStream {
     /// Its id.
     pub id: StreamId,
     /// The epoch at which it is open.
@@ -127,7 +127,7 @@ struct Pending {
 }
 
 /// The result of [`OpenStream::submit`].
-pub enum Submitted {
+pub(crate) enum Submitted {
     /// Submitted to the WAL. Wait for the ticket.
     Logged {
         /// Resolves when it is durable.
@@ -146,7 +146,7 @@ pub enum Submitted {
 }
 
 /// Part of a stream that can be committed.
-pub struct Uncommitted {
+pub(crate) struct Uncommitted {
     /// The bytes of each run, from the committed end on.
     pub runs: Vec<UncommittedRun>,
     /// The producer state at the end, if it has changed.
@@ -154,7 +154,7 @@ pub struct Uncommitted {
 }
 
 /// Part of [`Uncommitted`].
-pub struct UncommittedRun {
+pub(crate) struct UncommittedRun {
     /// Where it begins.
     pub start: Position,
     /// Where it ends.
@@ -171,7 +171,7 @@ pub struct UncommittedRun {
 
 impl OpenStream {
     /// Creates the state of a stream that has just been opened, from its metadata and its checkpoint.
-    pub fn new(
+    pub(crate) fn new(
         stream: &Stream,
         writers: Writers,
         layers: Layers,
@@ -224,7 +224,7 @@ impl OpenStream {
 
     /// Validates an append, assigns its position, submits it to the WAL and renews the TTL and the close timer. This is
     /// atomic, so a later phase change sees the use.
-    pub fn submit(
+    pub(crate) fn submit(
         &self,
         append: &Append,
         reservation: Reservation,
@@ -303,7 +303,13 @@ impl OpenStream {
 
     /// Closes the stream if its timer has run out, and returns whether it did. The lock orders this against every append
     /// and renewal.
-    pub fn abandon(&self, reservation: Reservation, wal: &Wal, now: Now, available_since: Duration) -> bool {
+    pub(crate) fn abandon(
+        &self,
+        reservation: Reservation,
+        wal: &Wal,
+        now: Now,
+        available_since: Duration,
+    ) -> bool {
         let mut state = self.state.lock();
         let has_run_out =
             self.timer.as_ref().is_some_and(|timer| timer.due(available_since) <= now.monotonic);
@@ -319,7 +325,7 @@ impl OpenStream {
     }
 
     /// Renews the TTL and the close timer. Returns false if the stream is not serving.
-    pub fn renew(&self, now: Duration, latest_ms: Option<u64>) -> Result<bool, StreamError> {
+    pub(crate) fn renew(&self, now: Duration, latest_ms: Option<u64>) -> Result<bool, StreamError> {
         let state = self.state.lock();
         if self.published().phase != Phase::Serving {
             return Ok(false);
@@ -335,13 +341,13 @@ impl OpenStream {
     }
 
     /// The reason of the close, which the caller must have seen to be durable.
-    pub fn close_reason(&self) -> Option<CloseReason> {
+    pub(crate) fn close_reason(&self) -> Option<CloseReason> {
         self.state.lock().close_reason
     }
 
     /// Waits up to `limit` for any producer append to be accepted. Returns immediately if `producer` is no
     /// longer out of order.
-    pub async fn wait_for_producer(&self, producer: &Producer, env: &Env, limit: Duration) {
+    pub(crate) async fn wait_for_producer(&self, producer: &Producer, env: &Env, limit: Duration) {
         let mut accepted = pin!(self.accepted.notified());
         accepted.as_mut().enable();
         if self.state.lock().tail.is_early(producer) {
@@ -350,7 +356,7 @@ impl OpenStream {
     }
 
     /// Marks the record that ends at `end` as durable. Called in WAL order.
-    pub fn record_durable(&self, end: Position, eof: bool) {
+    pub(crate) fn record_durable(&self, end: Position, eof: bool) {
         let mut state = self.state.lock();
         if state.durable == state.pending.len() {
             return; // The stream has already been unloaded.
@@ -370,7 +376,7 @@ impl OpenStream {
 
     /// Returns up to about `limit` durable, uncommitted bytes, split at record boundaries into runs of about
     /// `run_bytes`. With `by_time`, a run also spans at most [`COMMIT_SPAN`].
-    pub fn uncommitted(&self, run_bytes: u64, limit: u64, by_time: bool) -> Option<Uncommitted> {
+    pub(crate) fn uncommitted(&self, run_bytes: u64, limit: u64, by_time: bool) -> Option<Uncommitted> {
         let state = self.state.lock();
         let start = self.published.borrow().committed;
         let mut writers = state.base.clone();
@@ -418,7 +424,7 @@ impl OpenStream {
 
     /// The start of the first durable, uncommitted record that was accepted at or after `since_ms`, or else
     /// the durable end. `None` if the stream is no longer open.
-    pub fn uncommitted_since(&self, since_ms: u64) -> Option<Position> {
+    pub(crate) fn uncommitted_since(&self, since_ms: u64) -> Option<Position> {
         let state = self.state.lock();
         let Published { committed, phase, .. } = self.published();
         let older = state.pending.iter().take(state.durable).take_while(|it| it.meta.time_ms < since_ms);
@@ -426,7 +432,7 @@ impl OpenStream {
     }
 
     /// Marks everything up to `end` as committed.
-    pub fn set_committed(&self, end: Position, eof: bool) {
+    pub(crate) fn set_committed(&self, end: Position, eof: bool) {
         let mut state = self.state.lock();
         let Published { committed, durable, .. } = self.published();
         invariant!(
@@ -449,17 +455,17 @@ impl OpenStream {
 
     /// Takes the stored layers of the producer state. Until [`OpenStream::set_layers`], checkpoints are whole,
     /// so a commit with an unknown outcome does no harm.
-    pub fn take_layers(&self) -> Layers {
+    pub(crate) fn take_layers(&self) -> Layers {
         std::mem::take(&mut self.state.lock().layers)
     }
 
     /// Records the layers after a commit.
-    pub fn set_layers(&self, layers: Layers) {
+    pub(crate) fn set_layers(&self, layers: Layers) {
         self.state.lock().layers = layers;
     }
 
     /// Forgets the records that are not durable, once the WAL can no longer report any.
-    pub fn discard_undurable(&self) {
+    pub(crate) fn discard_undurable(&self) {
         let state = &mut *self.state.lock();
         if state.durable == state.pending.len() {
             return;
@@ -472,43 +478,43 @@ impl OpenStream {
     }
 
     /// Whether something is durable and not committed.
-    pub fn has_uncommitted(&self) -> bool {
+    pub(crate) fn has_uncommitted(&self) -> bool {
         self.state.lock().durable > 0
     }
 
     /// Sets the dirty flag. Returns false if it was already set.
-    pub fn mark_dirty(&self) -> bool {
+    pub(crate) fn mark_dirty(&self) -> bool {
         !self.dirty.swap(true, Ordering::AcqRel)
     }
 
     /// Clears the dirty flag. Call before collecting uncommitted bytes.
-    pub fn clear_dirty(&self) {
+    pub(crate) fn clear_dirty(&self) {
         self.dirty.store(false, Ordering::Release);
     }
 
     /// The monotonic time at which the oldest uncommitted record was submitted.
-    pub fn oldest_pending(&self) -> Option<Duration> {
+    pub(crate) fn oldest_pending(&self) -> Option<Duration> {
         self.state.lock().pending.front().map(|p| p.at)
     }
 
     /// Whether every assigned position is committed.
-    pub fn is_flushed(&self) -> bool {
+    pub(crate) fn is_flushed(&self) -> bool {
         self.state.lock().pending.is_empty()
     }
 
     /// End of everything assigned.
-    pub fn assigned(&self) -> Position {
+    pub(crate) fn assigned(&self) -> Position {
         self.state.lock().tail.end
     }
 
     /// The counters of its quotas, and the end of everything that they have counted.
-    pub fn accounts(&self, ledger: &Ledger) -> (Accounts, Position) {
+    pub(crate) fn accounts(&self, ledger: &Ledger) -> (Accounts, Position) {
         let mut state = self.state.lock();
         (state.accounts.get(ledger, &self.name).clone(), state.tail.end)
     }
 
     /// Changes the phase. Returns false if the current phase is not in `from`.
-    pub fn change_phase(&self, from: &[Phase], to: Phase) -> bool {
+    pub(crate) fn change_phase(&self, from: &[Phase], to: Phase) -> bool {
         // Hold the lock so that no append is admitted based on the old phase.
         let mut state = self.state.lock();
         let changed = self.published.send_if_modified(|p| {
@@ -527,28 +533,28 @@ impl OpenStream {
     }
 
     /// Ends the stream locally from any phase.
-    pub fn end(&self, how: Ended) {
+    pub(crate) fn end(&self, how: Ended) {
         let phases = [Phase::Serving, Phase::Flushing, Phase::Releasing];
         self.change_phase(&phases, Phase::Ended(how));
     }
 
     /// Returns the current state.
-    pub fn published(&self) -> Published {
+    pub(crate) fn published(&self) -> Published {
         *self.published.borrow()
     }
 
     /// Subscribes to state changes.
-    pub fn watch(&self) -> watch::Receiver<Published> {
+    pub(crate) fn watch(&self) -> watch::Receiver<Published> {
         self.published.subscribe()
     }
 
     /// The expiry time in Unix milliseconds.
-    pub fn expires_ms(&self) -> Option<u64> {
+    pub(crate) fn expires_ms(&self) -> Option<u64> {
         expiry::expires_ms(self.expiry, self.usage.touched_ms())
     }
 
     /// The stream as this owner sees it.
-    pub fn info(&self, start: Position) -> Info {
+    pub(crate) fn info(&self, start: Position) -> Info {
         let published = self.published();
         Info {
             id: self.id,

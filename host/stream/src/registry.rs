@@ -19,7 +19,7 @@ use std::time::Duration;
 const SHARDS: usize = 64;
 
 /// The open streams.
-pub struct Registry {
+pub(crate) struct Registry {
     shards: Vec<RwLock<BTreeMap<StreamId, Arc<OpenStream>>>>,
     len: AtomicUsize,
     /// Slots reserved for streams that are being opened.
@@ -34,7 +34,7 @@ pub struct Registry {
 
 impl Registry {
     /// Creates an empty registry.
-    pub fn new(signal: Arc<CommitSignal>, traffic: Table) -> Registry {
+    pub(crate) fn new(signal: Arc<CommitSignal>, traffic: Table) -> Registry {
         Registry {
             shards: (0..SHARDS).map(|_| RwLock::default()).collect(),
             len: AtomicUsize::new(0),
@@ -51,17 +51,17 @@ impl Registry {
     }
 
     /// The stream, if it is open here.
-    pub fn get(&self, id: StreamId) -> Option<Arc<OpenStream>> {
+    pub(crate) fn get(&self, id: StreamId) -> Option<Arc<OpenStream>> {
         self.shard(id).read().get(&id).cloned()
     }
 
     /// Whether the stream is open here.
-    pub fn contains(&self, id: StreamId) -> bool {
+    pub(crate) fn contains(&self, id: StreamId) -> bool {
         self.shard(id).read().contains_key(&id)
     }
 
     /// Adds a stream that was just opened.
-    pub fn insert(&self, stream: Arc<OpenStream>) {
+    pub(crate) fn insert(&self, stream: Arc<OpenStream>) {
         let epoch = stream.epoch;
         let Some(replaced) = self.shard(stream.id).write().insert(stream.id, stream) else {
             self.len.fetch_add(1, Ordering::Relaxed);
@@ -76,7 +76,7 @@ impl Registry {
     }
 
     /// Removes this instance of the stream, but not a newer one.
-    pub fn remove(&self, stream: &Arc<OpenStream>) {
+    pub(crate) fn remove(&self, stream: &Arc<OpenStream>) {
         let mut shard = self.shard(stream.id).write();
         if shard.get(&stream.id).is_some_and(|current| Arc::ptr_eq(current, stream)) {
             shard.remove(&stream.id);
@@ -91,12 +91,12 @@ impl Registry {
     }
 
     /// Number of open streams.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len.load(Ordering::Relaxed)
     }
 
     /// Reserves a slot if fewer than `limit` are open or reserved. Hold it until the stream is inserted.
-    pub fn try_reserve(self: &Arc<Registry>, limit: usize) -> Option<OpenSlot> {
+    pub(crate) fn try_reserve(self: &Arc<Registry>, limit: usize) -> Option<OpenSlot> {
         let mut reserved = self.reserved.lock();
         let free = self.len() + *reserved < limit;
         *reserved += usize::from(free);
@@ -104,7 +104,7 @@ impl Registry {
     }
 
     /// Returns all streams in id order.
-    pub fn all(&self) -> Vec<Arc<OpenStream>> {
+    pub(crate) fn all(&self) -> Vec<Arc<OpenStream>> {
         let mut all: Vec<_> =
             self.shards.iter().flat_map(|s| s.read().values().cloned().collect::<Vec<_>>()).collect();
         all.sort_by_key(|stream| stream.id);
@@ -112,14 +112,14 @@ impl Registry {
     }
 
     /// Visits all streams without copying the map. `visit` must be quick, and must not use the registry.
-    pub fn for_each(&self, mut visit: impl FnMut(&OpenStream)) {
+    pub(crate) fn for_each(&self, mut visit: impl FnMut(&OpenStream)) {
         for shard in &self.shards {
             shard.read().values().for_each(|stream| visit(stream));
         }
     }
 
     /// Notes that the stream has something to commit.
-    pub fn mark_dirty(&self, stream: &Arc<OpenStream>) {
+    pub(crate) fn mark_dirty(&self, stream: &Arc<OpenStream>) {
         if stream.mark_dirty() {
             self.dirty.lock().push(stream.clone());
         }
@@ -127,7 +127,7 @@ impl Registry {
 
     /// Takes the dirty streams without clearing their flags. Streams being released come first because
     /// callers are waiting. The rest are ordered by oldest record, so busy streams cannot starve others.
-    pub fn take_dirty(&self) -> Vec<Arc<OpenStream>> {
+    pub(crate) fn take_dirty(&self) -> Vec<Arc<OpenStream>> {
         let mut dirty = std::mem::take(&mut *self.dirty.lock());
         dirty.sort_by_cached_key(|stream| {
             (stream.published().phase != Phase::Flushing, stream.oldest_pending(), stream.id)
@@ -136,25 +136,25 @@ impl Registry {
     }
 
     /// Requeues taken streams whose flags are still set.
-    pub fn put_back(&self, mut streams: Vec<Arc<OpenStream>>) {
+    pub(crate) fn put_back(&self, mut streams: Vec<Arc<OpenStream>>) {
         let mut dirty = self.dirty.lock();
         streams.append(&mut dirty);
         *dirty = streams;
     }
 
     /// Number of streams that have something to commit.
-    pub fn dirty_len(&self) -> usize {
+    pub(crate) fn dirty_len(&self) -> usize {
         self.dirty.lock().len()
     }
 
     /// Whether any stream has something to commit.
-    pub fn is_dirty(&self) -> bool {
+    pub(crate) fn is_dirty(&self) -> bool {
         !self.dirty.lock().is_empty()
     }
 
     /// Monotonic submission time of the oldest uncommitted record of any dirty stream. Only for the commit
     /// task: the list appears empty during the call.
-    pub fn oldest_dirty(&self) -> Option<Duration> {
+    pub(crate) fn oldest_dirty(&self) -> Option<Duration> {
         // Scan without the lock, which the WAL needs for every acknowledgement.
         let dirty = std::mem::take(&mut *self.dirty.lock());
         let oldest = dirty.iter().filter_map(|stream| stream.oldest_pending()).min();
@@ -163,7 +163,7 @@ impl Registry {
     }
 
     /// Ends every stream.
-    pub fn end_all(&self, how: Ended) -> u64 {
+    pub(crate) fn end_all(&self, how: Ended) -> u64 {
         let all = self.all();
         for stream in &all {
             stream.end(how);
@@ -174,7 +174,7 @@ impl Registry {
 }
 
 /// A reserved slot for a stream that is being opened.
-pub struct OpenSlot(Arc<Registry>);
+pub(crate) struct OpenSlot(Arc<Registry>);
 
 impl Drop for OpenSlot {
     fn drop(&mut self) {

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// The usage of one open stream.
-pub struct Usage {
+pub(crate) struct Usage {
     requests: AtomicUsize,
     live: AtomicUsize,
     /// When it was opened, in monotonic milliseconds.
@@ -28,20 +28,20 @@ pub struct Usage {
 }
 
 /// A guard that marks a stream as in use.
-pub struct InUse {
+pub(crate) struct InUse {
     stream: Arc<OpenStream>,
     clock: Arc<dyn Clock>,
     passive: bool,
 }
 
 /// A guard that marks a stream as having a live reader.
-pub struct LiveReader {
+pub(crate) struct LiveReader {
     stream: Arc<OpenStream>,
 }
 
 impl Usage {
     /// Unused since `now` (monotonic), last touched at `touched_ms`.
-    pub fn new(now: Duration, touched_ms: u64) -> Usage {
+    pub(crate) fn new(now: Duration, touched_ms: u64) -> Usage {
         Usage {
             requests: AtomicUsize::new(0),
             live: AtomicUsize::new(0),
@@ -56,18 +56,18 @@ impl Usage {
     }
 
     /// Records a durable append.
-    pub fn appended(&self, bytes: u64) {
+    pub(crate) fn appended(&self, bytes: u64) {
         self.appends.fetch_add(1, Ordering::Relaxed);
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Durable appends since it was opened, and their bytes.
-    pub fn totals(&self) -> (u64, u64) {
+    pub(crate) fn totals(&self) -> (u64, u64) {
         (self.appends.load(Ordering::Relaxed), self.bytes.load(Ordering::Relaxed))
     }
 
     /// Renews the TTL. Without a time, the touch is timestamped once cluster time is known.
-    pub fn touch(&self, now_ms: Option<u64>) {
+    pub(crate) fn touch(&self, now_ms: Option<u64>) {
         match now_ms {
             Some(now_ms) => drop(self.touched_ms.fetch_max(now_ms, Ordering::Relaxed)),
             None => self.undated.store(true, Ordering::Relaxed),
@@ -75,58 +75,58 @@ impl Usage {
     }
 
     /// Whether there were touches whose time is not known.
-    pub fn is_undated(&self) -> bool {
+    pub(crate) fn is_undated(&self) -> bool {
         self.undated.load(Ordering::Relaxed)
     }
 
     /// Timestamps any undated touch.
-    pub fn date(&self, now_ms: u64) {
+    pub(crate) fn date(&self, now_ms: u64) {
         if self.undated.swap(false, Ordering::Relaxed) {
             self.touch(Some(now_ms));
         }
     }
 
     /// The last touch, in Unix milliseconds.
-    pub fn touched_ms(&self) -> u64 {
+    pub(crate) fn touched_ms(&self) -> u64 {
         self.touched_ms.load(Ordering::Relaxed)
     }
 
     /// Whether the stream has a live reader.
-    pub fn has_live_reader(&self) -> bool {
+    pub(crate) fn has_live_reader(&self) -> bool {
         self.live.load(Ordering::Relaxed) > 0
     }
 
     /// The monotonic time at which the last use ended. `None` while in use.
-    pub fn idle_since(&self) -> Option<Duration> {
+    pub(crate) fn idle_since(&self) -> Option<Duration> {
         let idle = self.requests.load(Ordering::Relaxed) == 0;
         idle.then(|| Duration::from_millis(self.used_ms.load(Ordering::Relaxed).max(self.opened_ms)))
     }
 
     /// Whether the last use ended at least `time` before `now`.
-    pub fn is_idle_for(&self, time: Duration, now: Duration) -> bool {
+    pub(crate) fn is_idle_for(&self, time: Duration, now: Duration) -> bool {
         self.idle_since().is_some_and(|since| now.saturating_sub(since) >= time)
     }
 
     /// Whether no use has ended since it was opened.
-    pub fn is_unused(&self) -> bool {
+    pub(crate) fn is_unused(&self) -> bool {
         self.used_ms.load(Ordering::Relaxed) == 0
     }
 }
 
 impl InUse {
     /// Begins a use.
-    pub fn new(stream: Arc<OpenStream>, clock: Arc<dyn Clock>) -> InUse {
+    pub(crate) fn new(stream: Arc<OpenStream>, clock: Arc<dyn Clock>) -> InUse {
         stream.usage.requests.fetch_add(1, Ordering::Relaxed);
         InUse { stream, clock, passive: false }
     }
 
     /// The stream.
-    pub fn stream(&self) -> &Arc<OpenStream> {
+    pub(crate) fn stream(&self) -> &Arc<OpenStream> {
         &self.stream
     }
 
     /// Prevents this use from resetting the idle timer.
-    pub fn set_passive(&mut self) {
+    pub(crate) fn set_passive(&mut self) {
         self.passive = true;
     }
 }
@@ -143,7 +143,7 @@ impl Drop for InUse {
 
 impl LiveReader {
     /// Registers a live reader.
-    pub fn new(stream: Arc<OpenStream>) -> LiveReader {
+    pub(crate) fn new(stream: Arc<OpenStream>) -> LiveReader {
         stream.usage.live.fetch_add(1, Ordering::Relaxed);
         LiveReader { stream }
     }

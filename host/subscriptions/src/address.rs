@@ -9,7 +9,7 @@ use url::{Host, Url};
 
 /// A webhook URL that passed every check possible without DNS resolution.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Target {
+pub(crate) struct Target {
     /// Over TLS.
     pub tls: bool,
     /// A host name or IP literal, without brackets.
@@ -46,7 +46,7 @@ pub enum Forbidden {
 
 impl Target {
     /// Parses and validates a URL. `loopback` allows loopback targets.
-    pub fn parse(text: &str, loopback: bool) -> Result<Target, Forbidden> {
+    pub(crate) fn parse(text: &str, loopback: bool) -> Result<Target, Forbidden> {
         let url = Url::parse(text).map_err(|e| Forbidden::Malformed(e.to_string()))?;
         let tls = match url.scheme() {
             "https" => true,
@@ -84,7 +84,7 @@ impl Target {
 }
 
 /// Whether a webhook may be sent to this address.
-pub fn check(ip: IpAddr, loopback: bool) -> Result<(), Forbidden> {
+pub(crate) fn check(ip: IpAddr, loopback: bool) -> Result<(), Forbidden> {
     match () {
         () if is_public(ip) || (loopback && is_loopback(ip)) => Ok(()),
         () if is_loopback(ip) => Err(Forbidden::Loopback(ip.to_string())),

@@ -166,7 +166,7 @@ pub(super) fn positions(
 
         let there = view.stream_by_name(&name).filter(|stream| !stream.deleted);
         let is_followed = view.follows(interest, there.map_or(&name, |stream| &stream.name));
-        let is_gone = wake.has_outlived_name(is_followed, there.map(|stream| &**stream));
+        let is_gone = wake.has_outlived(is_followed, there.map(|stream| &**stream));
         let stream = match there.filter(|_| is_followed) {
             Some(stream) => stream,
             None if is_gone => continue,
@@ -196,7 +196,7 @@ pub(super) mod tests {
     use headwater_node_metadata::testing::*;
 
     /// A subscription to `/jobs/*` and `/linked`, with a wake.
-    pub fn woken(cluster: &mut Cluster, cause: StreamId) -> SubscriptionId {
+    pub(crate) fn woken(cluster: &mut Cluster, cause: StreamId) -> SubscriptionId {
         let interest = Interest {
             root: "/".into(),
             pattern: Some("jobs/*".into()),
@@ -223,7 +223,7 @@ pub(super) mod tests {
         id
     }
 
-    pub const ME: Session = Session { node: NodeId(1), epoch: Epoch(10) };
+    pub(crate) const ME: Session = Session { node: NodeId(1), epoch: Epoch(10) };
 
     fn token(stream: StreamId, at: u64) -> String {
         offset::encode(&stream.into(), Position(at))

@@ -11,11 +11,11 @@ const MAX_CHARACTERS: usize = 400;
 
 /// The last error of the subscriptions that failed most recently.
 #[derive(Default)]
-pub struct LastErrors(Mutex<BTreeMap<SubscriptionId, WakeError>>);
+pub(crate) struct LastErrors(Mutex<BTreeMap<SubscriptionId, WakeError>>);
 
 impl LastErrors {
     /// Replaces the subscription's error. If the list is full, the oldest is dropped.
-    pub fn record(&self, id: SubscriptionId, at_ms: u64, message: &str) {
+    pub(crate) fn record(&self, id: SubscriptionId, at_ms: u64, message: &str) {
         let mut errors = self.0.lock();
         errors.insert(id, WakeError { at_ms, message: message.chars().take(MAX_CHARACTERS).collect() });
         if errors.len() > MAX_SUBSCRIPTIONS
@@ -26,13 +26,13 @@ impl LastErrors {
     }
 
     /// All errors, including those of deleted subscriptions.
-    pub fn list(&self) -> BTreeMap<SubscriptionId, WakeError> {
+    pub(crate) fn list(&self) -> BTreeMap<SubscriptionId, WakeError> {
         self.0.lock().clone()
     }
 }
 
 /// Why the subscription's wake has timed out, if it has.
-pub fn timeout(subscription: &Subscription, now_ms: u64) -> Option<String> {
+pub(crate) fn timeout(subscription: &Subscription, now_ms: u64) -> Option<String> {
     let wake = subscription.wake.as_ref().filter(|wake| wake.until_ms <= now_ms)?;
     let lease = format!("did not finish or renew its lease within {} ms", subscription.lease_ms);
     Some(match (&wake.holder, &subscription.delivery) {

@@ -19,10 +19,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Token lifetime in seconds. Its generation usually ends much sooner.
-pub const TOKEN_TTL_SECS: u64 = 24 * 3600;
+pub(crate) const TOKEN_TTL_SECS: u64 = 24 * 3600;
 
 /// Decrypts and caches the cluster's keys.
-pub struct Keyring {
+pub(crate) struct Keyring {
     primary: Seal,
     secondary: Option<Seal>,
     opened: Mutex<BTreeMap<Bytes, Option<Arc<Key>>>>,
@@ -36,7 +36,7 @@ struct Seal {
 }
 
 /// A decrypted key.
-pub struct Key {
+pub(crate) struct Key {
     pair: Ed25519KeyPair,
     tokens: hmac::Key,
     id: String,
@@ -108,30 +108,30 @@ impl Seal {
 impl Keyring {
     /// `secret` is the cluster secret, which is empty if the nodes are unreachable from outside.
     /// `secondary` also decrypts, but never encrypts.
-    pub fn new(secret: &[u8], secondary: Option<&[u8]>) -> Keyring {
+    pub(crate) fn new(secret: &[u8], secondary: Option<&[u8]>) -> Keyring {
         Keyring { primary: Seal::new(secret), secondary: secondary.map(Seal::new), opened: Mutex::default() }
     }
 
     /// Whether there is a secondary secret.
-    pub fn is_rotating(&self) -> bool {
+    pub(crate) fn is_rotating(&self) -> bool {
         self.secondary.is_some()
     }
 
     /// Generates an encrypted key.
-    pub fn generate(&self, env: &Env, created_ms: u64) -> SigningKey {
+    pub(crate) fn generate(&self, env: &Env, created_ms: u64) -> SigningKey {
         let mut seed = [0; 32];
         env.entropy.fill(&mut seed);
         self.primary.encrypt(env, &seed, created_ms)
     }
 
     /// Returns the current signing key, if this node can decrypt it, and the number of keys ever added.
-    pub fn current(&self, view: &View) -> (Option<Arc<Key>>, u64) {
+    pub(crate) fn current(&self, view: &View) -> (Option<Arc<Key>>, u64) {
         (copies_of_current(view).find_map(|key| self.open(key)), keys_added(view))
     }
 
     /// If only the secondary secret decrypts the current key, returns a copy encrypted with the primary one, and
     /// the number of keys ever added.
-    pub fn reseal(&self, env: &Env, view: &View) -> Option<(SigningKey, u64)> {
+    pub(crate) fn reseal(&self, env: &Env, view: &View) -> Option<(SigningKey, u64)> {
         let secondary = self.secondary.as_ref()?;
         if copies_of_current(view).any(|key| self.primary.decrypt(key).is_some()) {
             return None;
@@ -155,7 +155,7 @@ impl Keyring {
     }
 
     /// Verifies a worker's token and returns its generation.
-    pub fn verify(
+    pub(crate) fn verify(
         &self,
         view: &View,
         token: &str,
@@ -194,19 +194,19 @@ impl Key {
     }
 
     /// The key id (`kid`).
-    pub fn id(&self) -> &str {
+    pub(crate) fn id(&self) -> &str {
         &self.id
     }
 
     /// The value of `Webhook-Signature`.
-    pub fn sign(&self, body: &[u8], now_ms: u64) -> String {
+    pub(crate) fn sign(&self, body: &[u8], now_ms: u64) -> String {
         let time = now_ms / 1000;
         let signature = self.pair.sign(&[format!("{time}.").as_bytes(), body].concat());
         format!("t={time},kid={},ed25519={}", self.id, URL_SAFE_NO_PAD.encode(signature))
     }
 
     /// A token for one generation of a subscription.
-    pub fn token(&self, subscription: SubscriptionId, generation: u64, now_ms: u64) -> String {
+    pub(crate) fn token(&self, subscription: SubscriptionId, generation: u64, now_ms: u64) -> String {
         let claims = Claims { sub: subscription.0, generation, exp: now_ms / 1000 + TOKEN_TTL_SECS };
         let claims = serde_json::to_vec(&claims).expect("integer claims serialize to JSON");
         let signed = format!("{}.{}", URL_SAFE_NO_PAD.encode(JWT_HEADER), URL_SAFE_NO_PAD.encode(claims));
@@ -226,7 +226,7 @@ fn keys_added(view: &View) -> u64 {
 }
 
 /// The published keys: a JSON Web Key Set.
-pub fn published(view: &View) -> Value {
+pub(crate) fn published(view: &View) -> Value {
     let mut seen = BTreeSet::new();
     let keys = view.signing_keys().rev().filter(|(_, key)| seen.insert(key.public)).map(|(_, key)| {
         json!({

@@ -12,6 +12,8 @@
 //! - [`backlog`], `errors`: what operators see
 //! - [`shown`]: the representation sent to clients and workers
 
+#![warn(unreachable_pub)]
+
 mod address;
 pub mod backlog;
 mod cluster;

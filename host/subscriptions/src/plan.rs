@@ -16,7 +16,7 @@ const MAX_LEADER_WAKES: usize = 256;
 
 /// A planned action.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Action {
+pub(crate) enum Action {
     /// Deliver the wake of this generation.
     Deliver(SubscriptionId, u64),
     /// Issue a wake with these ends.
@@ -25,7 +25,7 @@ pub enum Action {
 
 /// State kept between planning rounds. It can start empty, because anything missed eventually appears in the
 /// metadata.
-pub struct Planner {
+pub(crate) struct Planner {
     me: Session,
     /// The ends seen in the previous round.
     seen: BTreeMap<StreamId, Position>,
@@ -37,13 +37,13 @@ pub struct Planner {
 
 impl Planner {
     /// Creates the planner for a session.
-    pub fn new(me: Session) -> Planner {
+    pub(crate) fn new(me: Session) -> Planner {
         Planner { me, seen: BTreeMap::new(), waiting: BTreeMap::new(), interests: 0 }
     }
 
     /// Returns the actions due now. `ahead` lists local uncommitted ends. `leads` is called only if there is
     /// work for the leader.
-    pub fn plan(
+    pub(crate) fn plan(
         &mut self,
         view: &View,
         ahead: &[DurableEnd],

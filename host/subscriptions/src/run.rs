@@ -25,7 +25,7 @@ const SLEEP_RATIO: u32 = 10;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Runs for the lifetime of the session.
-pub async fn run(inner: Arc<Inner>, streams: Streams, leads: impl Fn() -> bool) {
+pub(crate) async fn run(inner: Arc<Inner>, streams: Streams, leads: impl Fn() -> bool) {
     let mut views = inner.log.views();
     let mut planner = Planner::new(streams.session());
     let mut busy: BTreeSet<(SubscriptionId, Option<u64>)> = BTreeSet::new();

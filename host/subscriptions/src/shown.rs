@@ -131,7 +131,7 @@ pub fn base(view: &View, origin: &Origin, here: &str) -> String {
 }
 
 /// The URL of an action on a subscription.
-pub fn action_url(base: &str, subscription: &Subscription, action: &str) -> String {
+pub(crate) fn action_url(base: &str, subscription: &Subscription, action: &str) -> String {
     let name = utf8_percent_encode(&subscription.name, &SEGMENT);
     format!("{base}{}__ds/subscriptions/{name}/{action}", subscription.interest.root)
 }

@@ -17,14 +17,14 @@ type Key = (String, bool);
 
 /// The deliveries in progress.
 #[derive(Default)]
-pub struct Slots {
+pub(crate) struct Slots {
     total: usize,
     by_prefix: BTreeMap<Key, usize>,
 }
 
 impl Slots {
     /// Takes a slot for a subscription of `root`, if it may have one.
-    pub fn try_take(&mut self, root: &str) -> bool {
+    pub(crate) fn try_take(&mut self, root: &str) -> bool {
         if self.total >= SHARED {
             let is_busy = |key: &Key| self.by_prefix.get(key).is_some_and(|count| *count >= BUSY);
             if self.total >= SHARED + RESERVE / (keys(root).take_while(is_busy).count() + 1) {
@@ -37,7 +37,7 @@ impl Slots {
     }
 
     /// Returns a slot that was taken for `root`.
-    pub fn release(&mut self, root: &str) {
+    pub(crate) fn release(&mut self, root: &str) {
         self.total -= 1;
         for key in keys(root) {
             if let Some(count) = self.by_prefix.remove(&key).filter(|count| *count > 1) {

@@ -19,14 +19,14 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 /// Sends webhooks.
-pub struct Sender {
+pub(crate) struct Sender {
     env: Env,
     loopback: bool,
 }
 
 /// Why a delivery failed or has an unknown outcome.
 #[derive(Debug, thiserror::Error)]
-pub enum SendError {
+pub(crate) enum SendError {
     /// The target is forbidden.
     #[error(transparent)]
     Forbidden(#[from] Forbidden),
@@ -46,13 +46,13 @@ pub enum SendError {
 
 impl Sender {
     /// `loopback` allows loopback targets.
-    pub fn new(env: Env, loopback: bool) -> Sender {
+    pub(crate) fn new(env: Env, loopback: bool) -> Sender {
         Sender { env, loopback }
     }
 
     /// Validates a URL and its resolved addresses. A host that does not resolve is accepted and checked on
     /// delivery.
-    pub async fn check(&self, url: &str) -> Result<(), Forbidden> {
+    pub(crate) async fn check(&self, url: &str) -> Result<(), Forbidden> {
         let target = Target::parse(url, self.loopback)?;
         match self.env.timeout(CONNECT_TIMEOUT, self.addresses(&target)).await {
             Some(Err(SendError::Forbidden(why))) => Err(why),
@@ -61,7 +61,7 @@ impl Sender {
     }
 
     /// Sends one request without retrying and returns the body of a successful response.
-    pub async fn send(
+    pub(crate) async fn send(
         &self,
         url: &str,
         signature: HeaderValue,

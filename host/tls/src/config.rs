@@ -45,7 +45,7 @@ pub enum Role {
 
 /// The contents of [`Files`] at one moment.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Contents {
+pub(crate) struct Contents {
     cert: PemFile,
     key: PemFile,
     ca: Option<PemFile>,
@@ -53,7 +53,7 @@ pub struct Contents {
 }
 
 /// The configuration for new connections.
-pub struct Config {
+pub(crate) struct Config {
     pub server: Arc<ServerConfig>,
     /// Present for [`Role::Peer`].
     pub client: Option<Arc<ClientConfig>>,
@@ -64,7 +64,7 @@ pub struct Config {
 
 impl Contents {
     /// Reads the files. Blocks.
-    pub fn read(env: &Env, files: &Files) -> Result<Contents> {
+    pub(crate) fn read(env: &Env, files: &Files) -> Result<Contents> {
         let cert = PemFile::read(env, &files.cert)?;
         let key = PemFile::read(env, &files.key)?;
         let (ca, address) = match &files.role {
@@ -75,7 +75,7 @@ impl Contents {
     }
 
     /// Fails if the other end of a connection would be certain to reject the certificate.
-    pub fn config(&self, env: &Env) -> Result<Config> {
+    pub(crate) fn config(&self, env: &Env) -> Result<Config> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let time = Arc::new(WallClock(env.clock.clone()));
         let unusable = || format!("cannot use the certificate in {}", self.cert.name());
@@ -146,7 +146,7 @@ impl Contents {
 
 impl Config {
     /// Whether the certificate is valid for the host of `HOST:PORT`.
-    pub fn covers(&self, address: &str) -> bool {
+    pub(crate) fn covers(&self, address: &str) -> bool {
         let (Ok(leaf), Ok(name)) = (ParsedCertificate::try_from(&self.leaf), server_name(address)) else {
             return false;
         };
@@ -155,7 +155,7 @@ impl Config {
 }
 
 /// The host of `HOST:PORT`.
-pub fn server_name(address: &str) -> Result<ServerName<'static>> {
+pub(crate) fn server_name(address: &str) -> Result<ServerName<'static>> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     ServerName::try_from(host.to_owned()).map_err(|_| anyhow!("no certificate can name the host `{host}`"))

@@ -20,12 +20,12 @@ const HANDSHAKE_RECORD: u8 = 0x16;
 /// The default of rustls.
 const MAX_BUFFERED: u32 = 64 << 10;
 
-pub type Opening = BoxFuture<'static, io::Result<Box<dyn Connection>>>;
+pub(crate) type Opening = BoxFuture<'static, io::Result<Box<dyn Connection>>>;
 
 /// Serves or rejects a connection that does not start with a handshake.
-pub type PlaintextHandler = fn(Arc<Certificate>, Box<dyn Connection>, SocketAddr) -> Opening;
+pub(crate) type PlaintextHandler = fn(Arc<Certificate>, Box<dyn Connection>, SocketAddr) -> Opening;
 
-pub struct TlsListener {
+pub(crate) struct TlsListener {
     inner: Box<dyn Listener>,
     certificate: Arc<Certificate>,
     plaintext: PlaintextHandler,
@@ -34,7 +34,7 @@ pub struct TlsListener {
 }
 
 impl TlsListener {
-    pub fn new(
+    pub(crate) fn new(
         inner: Box<dyn Listener>,
         certificate: Arc<Certificate>,
         plaintext: PlaintextHandler,

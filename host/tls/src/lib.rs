@@ -7,6 +7,8 @@
 //! - `certificate`: keeps the current configuration and reloads it
 //! - `handshake`, `client`, `peer`, `unverified`: accept and open connections
 
+#![warn(unreachable_pub)]
+
 mod certificate;
 mod client;
 mod config;

@@ -9,14 +9,14 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 /// The contents of a PEM file.
 #[derive(Clone, PartialEq, Eq)]
-pub struct PemFile {
+pub(crate) struct PemFile {
     path: PathBuf,
     text: String,
 }
 
 impl PemFile {
     /// Reads a file. Blocks.
-    pub fn read(env: &Env, path: &Path) -> Result<PemFile> {
+    pub(crate) fn read(env: &Env, path: &Path) -> Result<PemFile> {
         let bytes = env.disk.read(path).with_context(|| format!("cannot read {}", path.display()))?;
         let (text, ..) = UTF_8.decode(&bytes);
 
@@ -27,12 +27,12 @@ impl PemFile {
     }
 
     /// The path, for messages.
-    pub fn name(&self) -> std::path::Display<'_> {
+    pub(crate) fn name(&self) -> std::path::Display<'_> {
         self.path.display()
     }
 
     /// All certificates, of which there is at least one.
-    pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>> {
+    pub(crate) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>> {
         let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(self.text.as_bytes()).collect();
         let certificates = certificates.map_err(|_| self.malformed())?;
         ensure!(
@@ -44,7 +44,7 @@ impl PemFile {
     }
 
     /// The first private key.
-    pub fn key(&self) -> Result<PrivateKeyDer<'static>> {
+    pub(crate) fn key(&self) -> Result<PrivateKeyDer<'static>> {
         ensure!(
             !self.text.contains("BEGIN ENCRYPTED") && !self.text.contains("4,ENCRYPTED"),
             "the key in {} is encrypted: remove its passphrase with `openssl pkey`",

@@ -6,14 +6,14 @@ use x509_cert::certificate::{CertificateInner, Raw};
 use x509_cert::der::Decode;
 
 /// Both ends in seconds since 1970.
-pub struct Validity {
+pub(crate) struct Validity {
     not_before: u64,
     pub not_after: u64,
 }
 
 impl Validity {
     /// Reads the period from a certificate in DER.
-    pub fn of(certificate: &[u8]) -> Result<Validity> {
+    pub(crate) fn of(certificate: &[u8]) -> Result<Validity> {
         // `Raw` accepts the overlong serial numbers that some authorities issue.
         let certificate =
             CertificateInner::<Raw>::from_der(certificate).context("it is not an X.509 certificate")?;
@@ -25,7 +25,7 @@ impl Validity {
     }
 
     /// Fails unless the period includes `now`.
-    pub fn check(&self, now: u64) -> Result<()> {
+    pub(crate) fn check(&self, now: u64) -> Result<()> {
         ensure!(now <= self.not_after, "it expired at {}; renew it", show_time(self.not_after));
         ensure!(
             now >= self.not_before,
@@ -37,6 +37,6 @@ impl Validity {
 }
 
 /// Formats seconds since 1970.
-pub fn show_time(seconds: u64) -> String {
+pub(crate) fn show_time(seconds: u64) -> String {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(seconds)).to_string()
 }

@@ -45,7 +45,7 @@ impl fmt::Display for Endpoint {
 
 /// Posts batches, and logs when an outage begins and ends. The library would discard the cause, and the
 /// number of rejected spans.
-pub struct Collector {
+pub(crate) struct Collector {
     env: Env,
     endpoint: Endpoint,
     timeout: Duration,
@@ -56,7 +56,7 @@ pub struct Collector {
 }
 
 impl Collector {
-    pub fn new(env: Env, endpoint: Endpoint) -> Collector {
+    pub(crate) fn new(env: Env, endpoint: Endpoint) -> Collector {
         Collector {
             env,
             endpoint,
@@ -68,7 +68,7 @@ impl Collector {
     }
 
     /// How many spans of the last accepted request the collector rejected.
-    pub fn rejected_spans(&self) -> u64 {
+    pub(crate) fn rejected_spans(&self) -> u64 {
         self.rejected_spans.load(Relaxed)
     }
 
@@ -85,7 +85,7 @@ impl Collector {
     }
 
     /// Whether the last request failed.
-    pub fn is_failing(&self) -> bool {
+    pub(crate) fn is_failing(&self) -> bool {
         self.is_failing.load(Relaxed)
     }
 }

@@ -13,8 +13,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-pub const EXPORT_INTERVAL: Duration = Duration::from_secs(1);
-pub const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const EXPORT_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The background task that exports spans. Dropping it aborts the task.
 pub struct Exporter {

@@ -3,6 +3,8 @@
 //! A [`Tracer`] starts spans and queues them when they end. Its [`Exporter`] sends the queue to the collector in
 //! the background, so a request never waits for the collector.
 
+#![warn(unreachable_pub)]
+
 mod collector;
 mod exporter;
 mod queue;

@@ -13,26 +13,26 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Further spans are dropped.
-pub const CAPACITY: usize = 4096;
+pub(crate) const CAPACITY: usize = 4096;
 /// An export starts early at this length.
 const BATCH: usize = 512;
 
 #[derive(Debug, Default)]
-pub struct Queue {
+pub(crate) struct Queue {
     spans: Mutex<Vec<SpanData>>,
     pub has_batch: Notify,
     pub counters: Counters,
 }
 
 impl Queue {
-    pub fn take(&self) -> Vec<SpanData> {
+    pub(crate) fn take(&self) -> Vec<SpanData> {
         std::mem::take(&mut self.spans.lock())
     }
 }
 
 /// The SDK's side of the queue.
 #[derive(Debug)]
-pub struct Processor(pub Arc<Queue>);
+pub(crate) struct Processor(pub Arc<Queue>);
 
 impl SpanProcessor for Processor {
     fn on_start(&self, _: &mut Span, _: &Context) {}

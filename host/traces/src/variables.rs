@@ -7,7 +7,7 @@ use opentelemetry_sdk::resource::{EnvResourceDetector, ResourceDetector, Telemet
 use percent_encoding::percent_decode_str;
 use std::time::Duration;
 
-pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An empty variable counts as unset.
 fn get(name: &str) -> Option<String> {
@@ -21,7 +21,7 @@ fn exporter(setting: &str) -> Option<String> {
 }
 
 /// Whether to export traces. Logs the variables that contradict the flags.
-pub fn is_enabled(has_endpoint: bool) -> bool {
+pub(crate) fn is_enabled(has_endpoint: bool) -> bool {
     let is = |name, expected| get(name).is_some_and(|value| value.eq_ignore_ascii_case(expected));
     if is("OTEL_SDK_DISABLED", "true") || is("OTEL_TRACES_EXPORTER", "none") {
         if has_endpoint {
@@ -40,7 +40,7 @@ pub fn is_enabled(has_endpoint: bool) -> bool {
 }
 
 /// The timeout of one export.
-pub fn timeout() -> Duration {
+pub(crate) fn timeout() -> Duration {
     let Some(value) = exporter("TIMEOUT") else { return DEFAULT_TIMEOUT };
     value.parse().ok().filter(|millis| *millis > 0).map(Duration::from_millis).unwrap_or_else(|| {
         tracing::warn!("ignoring OTEL_EXPORTER_OTLP_TIMEOUT; expected a positive number of milliseconds");
@@ -49,7 +49,7 @@ pub fn timeout() -> Duration {
 }
 
 /// The attributes of this node. Later ones override earlier ones.
-pub fn resource(node: NodeId) -> Resource {
+pub(crate) fn resource(node: NodeId) -> Resource {
     // The SDK leaves the values of `OTEL_RESOURCE_ATTRIBUTES` percent-encoded.
     let given = EnvResourceDetector::new().detect();
     let decoded = given.iter().map(|(key, value)| {

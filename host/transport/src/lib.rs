@@ -10,6 +10,8 @@
 //! - `plaintext`: rejecting peers without TLS
 //! - `message`, `error`, `counters`: what both directions share
 
+#![warn(unreachable_pub)]
+
 mod auth;
 mod book;
 mod counters;

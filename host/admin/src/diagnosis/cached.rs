@@ -6,19 +6,19 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 
 /// A value that is valid for one key and a limited time.
-pub struct Cached<K, T> {
+pub(crate) struct Cached<K, T> {
     lifetime: Duration,
     /// The key, the value and when it expires. Locked during a refresh.
     slot: Arc<Mutex<Option<(K, T, Duration)>>>,
 }
 
 impl<K: PartialEq + Send + 'static, T: Clone + Send + 'static> Cached<K, T> {
-    pub fn new(lifetime: Duration) -> Cached<K, T> {
+    pub(crate) fn new(lifetime: Duration) -> Cached<K, T> {
         Cached { lifetime, slot: Arc::default() }
     }
 
     /// Returns the value, after running `refresh` if it is invalid. A refresh outlives a cancelled caller.
-    pub async fn get(&self, env: &Env, key: K, refresh: BoxFuture<'static, T>) -> T {
+    pub(crate) async fn get(&self, env: &Env, key: K, refresh: BoxFuture<'static, T>) -> T {
         let mut slot = self.slot.clone().lock_owned().await;
         if let Some((stored, value, expires)) = &*slot
             && *stored == key

@@ -24,7 +24,7 @@ const ROLLBACK_MS: u64 = 3_600_000;
 const MAX_LISTED_DOUBTS: usize = 100;
 
 /// The outcome of requesting a node's report.
-pub enum Response {
+pub(crate) enum Response {
     /// With the monotonic times of the request and the response.
     Report(NodeReport, Range<Duration>),
     /// The node is starting, or runs a release without reports.
@@ -34,13 +34,13 @@ pub enum Response {
 }
 
 impl Response {
-    pub fn report(&self) -> Option<&NodeReport> {
+    pub(crate) fn report(&self) -> Option<&NodeReport> {
         if let Response::Report(report, _) = self { Some(report) } else { None }
     }
 }
 
 /// What the responding node knows.
-pub struct Evidence<'a> {
+pub(crate) struct Evidence<'a> {
     pub here: NodeId,
     pub view: &'a View,
     /// Whether a quorum confirmed that the view is up to date.
@@ -91,7 +91,7 @@ impl Evidence<'_> {
 }
 
 /// Errors first, and likely causes before their effects.
-pub fn problems(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
+pub(crate) fn problems(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
     let mut problems = Vec::from_iter(quorum_lost(evidence));
     problems.extend(unreachable_nodes(evidence));
     problems.extend(broken_links(evidence));
@@ -106,7 +106,10 @@ pub fn problems(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
     problems
 }
 
-pub fn problem(node: Option<NodeId>, Finding { code, is_error, message, remedy }: Finding) -> ClusterProblem {
+pub(crate) fn problem(
+    node: Option<NodeId>,
+    Finding { code, is_error, message, remedy }: Finding,
+) -> ClusterProblem {
     let severity = if is_error { Severity::Error } else { Severity::Warning };
     ClusterProblem { code, severity, node: node.map(|node| node.0), message, remedy, stale: false }
 }

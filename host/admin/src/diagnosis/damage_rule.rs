@@ -12,7 +12,7 @@ const REMEDY: &str = "run `headwater verify` for a full list, and copy the objec
                       give the data up with `headwater trim NAME --before OFFSET` or `headwater delete NAME`";
 
 /// `lost` must be ordered by stream and position.
-pub fn finding(view: &View, lost: &[LostData]) -> Option<Finding> {
+pub(crate) fn finding(view: &View, lost: &[LostData]) -> Option<Finding> {
     // Trimming up to the last loss of a stream removes the earlier ones too.
     let last: Vec<_> = lost.chunk_by(|a, b| a.stream == b.stream).filter_map(<[_]>::last).collect();
     let mut listed: Vec<_> =

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Condition {
+pub(crate) enum Condition {
     /// The process has not had a session yet.
     Starting,
     /// Its session has ended, and it has no new one.
@@ -25,15 +25,15 @@ pub enum Condition {
 }
 
 /// How long each current condition has lasted.
-pub type Durations = BTreeMap<Condition, Duration>;
+pub(crate) type Durations = BTreeMap<Condition, Duration>;
 
 /// The monotonic time at which each current condition was first seen.
 #[derive(Default)]
-pub struct Onsets(BTreeMap<Condition, Duration>);
+pub(crate) struct Onsets(BTreeMap<Condition, Duration>);
 
 impl Onsets {
     /// Replaces the set of current conditions.
-    pub fn update(&mut self, current: Vec<Condition>, now: Duration) -> Durations {
+    pub(crate) fn update(&mut self, current: Vec<Condition>, now: Duration) -> Durations {
         self.0 = current.into_iter().map(|it| (it, self.0.get(&it).copied().unwrap_or(now))).collect();
         self.0.iter().map(|(condition, onset)| (*condition, now.saturating_sub(*onset))).collect()
     }

@@ -13,7 +13,7 @@ const DISK_RESERVE: u64 = 256 << 20;
 
 /// What a node knows about its size and its background work.
 #[derive(Default)]
-pub struct Growth {
+pub(crate) struct Growth {
     pub used_memory: u64,
     pub memory_limit: Option<u64>,
     /// Whether the node refuses requests for lack of memory, which has a finding of its own.
@@ -29,7 +29,7 @@ pub struct Growth {
     pub archive_snapshots: Option<(Duration, String)>,
 }
 
-pub fn findings(growth: &Growth) -> Vec<Finding> {
+pub(crate) fn findings(growth: &Growth) -> Vec<Finding> {
     let lasting =
         |outage: &Option<(Duration, String)>| outage.clone().filter(|(lasted, _)| *lasted >= TOLERANCE);
     let collection = lasting(&growth.collection).map(|(lasted, cause)| {

@@ -5,17 +5,17 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The least time between two readings.
-pub const INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 /// Enough for 15 minutes of rates.
-pub const READINGS: usize = 181;
+pub(crate) const READINGS: usize = 181;
 
 /// Readings and their monotonic times, oldest first.
 #[derive(Default)]
-pub struct History(VecDeque<(Duration, TrafficCounters)>);
+pub(crate) struct History(VecDeque<(Duration, TrafficCounters)>);
 
 impl History {
     /// Adds a reading if one is due.
-    pub fn record(&mut self, now: Duration, read: impl FnOnce() -> TrafficCounters) {
+    pub(crate) fn record(&mut self, now: Duration, read: impl FnOnce() -> TrafficCounters) {
         if self.0.back().is_some_and(|(last, _)| now < *last + INTERVAL) {
             return;
         }
@@ -26,7 +26,7 @@ impl History {
     }
 
     /// The readings and their ages, which do not depend on a node's wall clock.
-    pub fn by_age(&self, now: Duration) -> Vec<(Duration, TrafficCounters)> {
+    pub(crate) fn by_age(&self, now: Duration) -> Vec<(Duration, TrafficCounters)> {
         self.0.iter().map(|(at, counters)| (now.saturating_sub(*at), counters.clone())).collect()
     }
 }

@@ -6,7 +6,7 @@ use headwater_node_peer::Finding;
 use headwater_node_raft::LinkProblem;
 
 /// Each remedy names the peer, so that only findings about the same peer are merged.
-pub fn finding((peer, problem): (NodeId, LinkProblem)) -> Finding {
+pub(crate) fn finding((peer, problem): (NodeId, LinkProblem)) -> Finding {
     match problem {
         LinkProblem::Broken => warning(
             "link_broken",
@@ -28,7 +28,7 @@ pub fn finding((peer, problem): (NodeId, LinkProblem)) -> Finding {
     }
 }
 
-pub fn unresolved_name(peer: NodeId, cause: &str) -> Finding {
+pub(crate) fn unresolved_name(peer: NodeId, cause: &str) -> Finding {
     warning(
         "name_resolution_failing",
         format!(

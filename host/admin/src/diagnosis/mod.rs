@@ -18,7 +18,7 @@ mod cluster_rules;
 mod damage_rule;
 mod durations;
 mod growth;
-pub mod history;
+pub(crate) mod history;
 mod link_rule;
 mod node_rules;
 mod notices;
@@ -30,5 +30,6 @@ mod wal_store_rule;
 
 pub use notices::{Notices, TemporaryData};
 pub use observe::{Diagnosis, DiagnosisSources};
-pub use survey::{is_stale, survey};
-pub use tenant_rules::failing_subscriptions;
+pub(crate) use survey::is_stale;
+pub(crate) use survey::survey;
+pub(crate) use tenant_rules::failing_subscriptions;

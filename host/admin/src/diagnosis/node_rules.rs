@@ -12,14 +12,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The cluster rules drop this finding when they know its cause.
-pub const NO_LEADER: &str = "no_leader";
+pub(crate) const NO_LEADER: &str = "no_leader";
 /// The leader reports this finding, but it is not about that node.
-pub const POLICY_VIOLATED: &str = "policy_violated";
+pub(crate) const POLICY_VIOLATED: &str = "policy_violated";
 
 const CERTIFICATE_WARNING: Duration = Duration::from_secs(14 * 86_400);
 
 /// What a node knows about itself.
-pub struct Facts {
+pub(crate) struct Facts {
     pub now_ms: u64,
     pub durations: Durations,
     /// Whether the node registers only once the store accepts a write.
@@ -42,7 +42,7 @@ pub struct Facts {
 }
 
 /// The state of the active policy.
-pub struct PolicyFacts {
+pub(crate) struct PolicyFacts {
     pub name: String,
     pub digest: Digest,
     /// The message of a recent failed call.
@@ -67,17 +67,17 @@ fn tolerance(condition: Condition) -> Duration {
 }
 
 /// The conditions that have lasted too long.
-pub fn overdue(durations: &Durations) -> impl Iterator<Item = (Condition, Duration)> {
+pub(crate) fn overdue(durations: &Durations) -> impl Iterator<Item = (Condition, Duration)> {
     durations.iter().map(|(condition, lasted)| (*condition, *lasted)).filter(|it| it.1 >= tolerance(it.0))
 }
 
 /// The Raft members with which the node has lost contact.
-pub fn unreachable(durations: &Durations) -> Vec<NodeId> {
+pub(crate) fn unreachable(durations: &Durations) -> Vec<NodeId> {
     let peer = |(condition, _)| if let Condition::Unreachable(peer) = condition { Some(peer) } else { None };
     overdue(durations).filter_map(peer).collect()
 }
 
-pub fn findings(facts: &Facts) -> Vec<Finding> {
+pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
     let mut findings = store(&facts.store);
     findings.extend(facts.wal_store.iter().flat_map(|(url, condition)| wal_store(url, condition)));
     findings.extend(facts.disk_stall.map(stalled_disk));

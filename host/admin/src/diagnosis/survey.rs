@@ -16,7 +16,7 @@ use std::time::Duration;
 const BARRIER_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The state of the cluster, as seen from this node.
-pub struct Survey {
+pub(crate) struct Survey {
     /// Errors first.
     pub problems: Vec<ClusterProblem>,
     pub responses: BTreeMap<NodeId, Response>,
@@ -24,7 +24,7 @@ pub struct Survey {
 
 /// The metadata that remedies change. An operator who has applied one expects the next survey to show it.
 #[derive(PartialEq)]
-pub struct Revision {
+pub(crate) struct Revision {
     version: u32,
     activation: u64,
     damaged_streams: usize,
@@ -47,12 +47,12 @@ impl Revision {
 }
 
 /// Whether this node has lost contact with the quorum, so that its metadata may be out of date.
-pub fn is_stale(state: &AdminState) -> bool {
+pub(crate) fn is_stale(state: &AdminState) -> bool {
     !state.metadata.status().quorum || state.metadata.no_quorum().is_some()
 }
 
 /// Returns a recent survey. A new one takes at most the timeout of an RPC.
-pub async fn survey(state: &Arc<AdminState>) -> Arc<Survey> {
+pub(crate) async fn survey(state: &Arc<AdminState>) -> Arc<Survey> {
     let revision = Revision::of(&state.metadata.view());
     state.diagnosis.survey.get(&state.env, revision, Box::pin(collect(state.clone()))).await
 }

@@ -9,12 +9,12 @@ use headwater_node_peer::Finding;
 const MIN_FAILURES: u32 = 3;
 const MAX_LISTED: usize = 5;
 
-pub fn findings(view: &View, nearest: &[PrefixUse]) -> Vec<Finding> {
+pub(crate) fn findings(view: &View, nearest: &[PrefixUse]) -> Vec<Finding> {
     [full_quotas(nearest), failing_deliveries(view)].into_iter().flatten().collect()
 }
 
 /// The subscriptions whose wakes keep failing.
-pub fn failing_subscriptions(view: &View) -> impl Iterator<Item = &Subscription> {
+pub(crate) fn failing_subscriptions(view: &View) -> impl Iterator<Item = &Subscription> {
     let is_failing = |it: &&Subscription| it.retry.is_some_and(|retry| retry.failures >= MIN_FAILURES);
     view.subscriptions().map(|subscription| &**subscription).filter(is_failing)
 }

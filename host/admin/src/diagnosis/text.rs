@@ -8,7 +8,7 @@ use std::time::Duration;
 const MAX_MESSAGE_CHARS: usize = 1_500;
 const MAX_LISTED_NODES: usize = 10;
 
-pub fn error(code: &str, message: String, remedy: impl Into<String>) -> Finding {
+pub(crate) fn error(code: &str, message: String, remedy: impl Into<String>) -> Finding {
     let message = match message.char_indices().nth(MAX_MESSAGE_CHARS) {
         Some((end, _)) => format!("{}...", &message[..end]),
         None => message,
@@ -16,12 +16,12 @@ pub fn error(code: &str, message: String, remedy: impl Into<String>) -> Finding 
     Finding { code: code.to_owned(), is_error: true, message, remedy: remedy.into() }
 }
 
-pub fn warning(code: &str, message: String, remedy: impl Into<String>) -> Finding {
+pub(crate) fn warning(code: &str, message: String, remedy: impl Into<String>) -> Finding {
     Finding { is_error: false, ..error(code, message, remedy) }
 }
 
 /// `node 1`, or `nodes 1, 2`.
-pub fn nodes(ids: &[NodeId]) -> String {
+pub(crate) fn nodes(ids: &[NodeId]) -> String {
     let listed: Vec<_> = ids.iter().take(MAX_LISTED_NODES).map(NodeId::to_string).collect();
     match (listed.join(", "), ids.len()) {
         (list, 1) => format!("node {list}"),
@@ -31,12 +31,12 @@ pub fn nodes(ids: &[NodeId]) -> String {
 }
 
 /// `1 stream`, or `2 streams`.
-pub fn streams(count: u64) -> String {
+pub(crate) fn streams(count: u64) -> String {
     format!("{count} stream{}", if count == 1 { "" } else { "s" })
 }
 
 /// A duration, rounded down to a convenient unit.
-pub fn roughly(duration: Duration) -> String {
+pub(crate) fn roughly(duration: Duration) -> String {
     match duration.as_secs() {
         ..10 => format!("{:.1} s", duration.as_secs_f64()),
         seconds @ 10..120 => format!("{seconds} s"),

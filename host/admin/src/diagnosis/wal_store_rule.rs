@@ -9,10 +9,10 @@ use headwater_node_store::Stores;
 use std::collections::BTreeMap;
 
 /// Why WAL stores cannot be opened, by id.
-pub type Failures = BTreeMap<u128, String>;
+pub(crate) type Failures = BTreeMap<u128, String>;
 
 /// Opens the WAL stores that are in use. Sends no request if this node's own is the only one.
-pub async fn test(stores: &Stores, view: &View) -> Failures {
+pub(crate) async fn test(stores: &Stores, view: &View) -> Failures {
     let mut tests = Vec::new();
     for it in needed(view).into_iter().filter(|it| !it.nodes.is_empty() || it.recoveries > 0) {
         let location = it.location;
@@ -23,7 +23,7 @@ pub async fn test(stores: &Stores, view: &View) -> Failures {
     join_all(tests).await.into_iter().flatten().collect()
 }
 
-pub fn findings(view: &View, failures: &Failures) -> Vec<Finding> {
+pub(crate) fn findings(view: &View, failures: &Failures) -> Vec<Finding> {
     let code = "wal_store_unreachable";
     let findings = needed(view).into_iter().filter_map(|it| {
         let cause = failures.get(&it.location.id)?;

@@ -6,20 +6,20 @@ use headwater_node_metadata::health::Health;
 use headwater_node_metadata::{Audit, Node, NodeId, PolicyChange, RetiredBy, Session, StreamId, View};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub struct Change {
+pub(crate) struct Change {
     pub kind: &'static str,
     pub node: Option<NodeId>,
     pub message: String,
 }
 
 impl Change {
-    pub fn new(kind: &'static str, node: Option<NodeId>, message: String) -> Change {
+    pub(crate) fn new(kind: &'static str, node: Option<NodeId>, message: String) -> Change {
         Change { kind, node, message }
     }
 }
 
 /// The parts of a view that are compared. Keeping the view itself would delay freeing its streams.
-pub struct Summary {
+pub(crate) struct Summary {
     pub index: u64,
     version: u32,
     leader: Option<NodeId>,
@@ -30,7 +30,7 @@ pub struct Summary {
 }
 
 impl Summary {
-    pub fn new(view: &View, leader: Option<NodeId>) -> Summary {
+    pub(crate) fn new(view: &View, leader: Option<NodeId>) -> Summary {
         Summary {
             index: view.index(),
             version: view.version(),
@@ -44,7 +44,7 @@ impl Summary {
 }
 
 /// `new` is the summary of `view`.
-pub fn between(old: &Summary, new: &Summary, view: &View) -> Vec<Change> {
+pub(crate) fn between(old: &Summary, new: &Summary, view: &View) -> Vec<Change> {
     let mut changes = Vec::new();
     if let Some(leader) = new.leader.filter(|_| new.leader != old.leader) {
         changes.push(Change::new("leader", Some(leader), format!("node {leader} is the leader")));

@@ -14,17 +14,17 @@ const CAPACITY: usize = 500;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The most recent events.
-pub struct EventLog {
+pub(crate) struct EventLog {
     since: u64,
     events: Mutex<VecDeque<Event>>,
 }
 
 impl EventLog {
-    pub fn new(now_ms: u64) -> EventLog {
+    pub(crate) fn new(now_ms: u64) -> EventLog {
         EventLog { since: now_ms, events: Mutex::default() }
     }
 
-    pub fn after(&self, id: u64) -> Events {
+    pub(crate) fn after(&self, id: u64) -> Events {
         let events = self.events.lock().iter().filter(|event| event.id > id).cloned().collect();
         Events { since: self.since, events }
     }
@@ -40,7 +40,7 @@ impl EventLog {
 }
 
 /// Records events until the future is dropped.
-pub async fn record(state: &RouterState) -> Infallible {
+pub(crate) async fn record(state: &RouterState) -> Infallible {
     let mut last: Option<Summary> = None;
     loop {
         state.env.clock.sleep(POLL_INTERVAL).await;

@@ -37,7 +37,7 @@ const CONCURRENT_ACTIVATION: &str = "another policy was activated at the same ti
         NotFound, Conflict, Refused,
     ),
 )]
-pub async fn activate(
+pub(crate) async fn activate(
     LocalNode(state): LocalNode,
     Json(request): Json<ActivateRequest>,
 ) -> Result<Json<ActivePolicy>, Problem> {
@@ -146,7 +146,10 @@ fn probation(view: &View, policy: Digest, text: &str) -> Result<Duration, Proble
         NotFound, Conflict,
     ),
 )]
-pub async fn rollback(LocalNode(state): LocalNode, body: RawBody) -> Result<Json<ActivePolicy>, Problem> {
+pub(crate) async fn rollback(
+    LocalNode(state): LocalNode,
+    body: RawBody,
+) -> Result<Json<ActivePolicy>, Problem> {
     let request = if body.0.is_empty() { RollbackRequest::default() } else { body.json()? };
     let view = latest_view(&state).await;
     let active = view.active_policy();
@@ -308,7 +311,7 @@ async fn wait_for_snapshots(state: &AdminState, next: Digest, index: u64) -> Res
 }
 
 /// Waits until every registered node has compiled `policy`.
-pub async fn wait_for_compilation(state: &AdminState, policy: Digest) -> Result<(), Problem> {
+pub(crate) async fn wait_for_compilation(state: &AdminState, policy: Digest) -> Result<(), Problem> {
     if policy == Digest::BUILTIN {
         return Ok(());
     }

@@ -28,7 +28,7 @@ const COOLDOWNS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::f
     request_body = AutoRebalanceRequest,
     responses((status = 200, body = AutoRebalance, description = "The new settings."), Conflict),
 )]
-pub async fn set_auto(
+pub(crate) async fn set_auto(
     LocalNode(state): LocalNode,
     Json(AutoRebalanceRequest { enabled, budget, cooldown }): Json<AutoRebalanceRequest>,
 ) -> Result<Json<AutoRebalance>, Problem> {
@@ -62,7 +62,7 @@ fn parse_cooldown(text: &str) -> Result<Duration, String> {
     operation_id = "balance",
     responses((status = 200, body = Balance, description = "This node's view and the leader's findings.")),
 )]
-pub async fn get(LocalNode(state): LocalNode) -> Json<Balance> {
+pub(crate) async fn get(LocalNode(state): LocalNode) -> Json<Balance> {
     let view = state.metadata.view();
     let (report, error) = match leader_report(&state, &view).await {
         Ok(report) => (report, None),

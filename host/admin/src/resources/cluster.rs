@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
     operation_id = "cluster",
     responses((status = 200, body = Cluster, description = "This node's view of the cluster.")),
 )]
-pub async fn get(LocalNode(state): LocalNode) -> Json<Cluster> {
+pub(crate) async fn get(LocalNode(state): LocalNode) -> Json<Cluster> {
     let view = state.metadata.view();
     let status = state.metadata.status();
     let totals = view.totals();
@@ -100,7 +100,7 @@ fn node_ids(members: &[Member]) -> Vec<u64> {
         NotFound, Conflict,
     ),
 )]
-pub async fn keep_state(
+pub(crate) async fn keep_state(
     LocalNode(state): LocalNode,
     Json(KeepStateRequest { keep }): Json<KeepStateRequest>,
 ) -> Result<Json<KeepStateResponse>, Problem> {

@@ -19,7 +19,7 @@ use std::time::Duration;
     operation_id = "defaults",
     responses((status = 200, body = DefaultsList, description = "The defaults of every prefix.")),
 )]
-pub async fn list(LocalNode(state): LocalNode) -> Json<DefaultsList> {
+pub(crate) async fn list(LocalNode(state): LocalNode) -> Json<DefaultsList> {
     describe_all(&*latest_view(&state).await)
 }
 
@@ -33,7 +33,7 @@ pub async fn list(LocalNode(state): LocalNode) -> Json<DefaultsList> {
     request_body = DefaultsRequest,
     responses((status = 200, body = Defaults, description = "The new defaults."), Conflict),
 )]
-pub async fn set(
+pub(crate) async fn set(
     LocalNode(state): LocalNode,
     Json(request): Json<DefaultsRequest>,
 ) -> Result<Json<Defaults>, Problem> {
@@ -67,7 +67,7 @@ pub async fn set(
         BadRequest, NotFound, Conflict,
     ),
 )]
-pub async fn remove(
+pub(crate) async fn remove(
     LocalNode(state): LocalNode,
     Query(query): Query<PrefixQuery>,
 ) -> Result<Json<DefaultsList>, Problem> {
@@ -82,7 +82,7 @@ pub async fn remove(
     Ok(describe_all(&state.metadata.view()))
 }
 
-pub fn canonical(prefix: &str) -> Result<String, Problem> {
+pub(crate) fn canonical(prefix: &str) -> Result<String, Problem> {
     prefix.parse::<Prefix>().map(|prefix| prefix.as_str().to_owned()).map_err(Problem::bad)
 }
 

@@ -17,7 +17,7 @@ use headwater_node_metadata::{Command, View};
     operation_id = "erasure",
     responses((status = 200, body = Erasure, description = "The deadline and the last erasure.")),
 )]
-pub async fn get(LocalNode(state): LocalNode) -> Json<Erasure> {
+pub(crate) async fn get(LocalNode(state): LocalNode) -> Json<Erasure> {
     describe(&*latest_view(&state).await)
 }
 
@@ -31,7 +31,7 @@ pub async fn get(LocalNode(state): LocalNode) -> Json<Erasure> {
     request_body = ErasureRequest,
     responses((status = 200, body = Erasure, description = "The new deadline."), Conflict),
 )]
-pub async fn set(
+pub(crate) async fn set(
     LocalNode(state): LocalNode,
     Json(request): Json<ErasureRequest>,
 ) -> Result<Json<Erasure>, Problem> {

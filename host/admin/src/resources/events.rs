@@ -17,6 +17,6 @@ use headwater_node_admin_api::events::{Events, EventsQuery};
     params(EventsQuery),
     responses((status = 200, body = Events, description = "The events."), BadRequest),
 )]
-pub async fn list(State(state): State<RouterState>, Query(query): Query<EventsQuery>) -> Json<Events> {
+pub(crate) async fn list(State(state): State<RouterState>, Query(query): Query<EventsQuery>) -> Json<Events> {
     Json(state.events.after(query.after))
 }

@@ -28,7 +28,7 @@ use std::sync::Arc;
     params(ExplainQuery),
     responses((status = 200, body = Explanation, description = "The explanation."), BadRequest, NotFound),
 )]
-pub async fn get(
+pub(crate) async fn get(
     LocalNode(state): LocalNode,
     Query(query): Query<ExplainQuery>,
 ) -> Result<Json<Explanation>, Problem> {
@@ -80,7 +80,7 @@ pub async fn get(
     params(DecisionQuery),
     responses((status = 200, body = DecisionScenario, description = "The scenario."), BadRequest, NotFound),
 )]
-pub async fn scenario(
+pub(crate) async fn scenario(
     LocalNode(state): LocalNode,
     Query(DecisionQuery { stream: name, index }): Query<DecisionQuery>,
 ) -> Result<Json<DecisionScenario>, Problem> {

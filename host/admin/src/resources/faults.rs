@@ -17,7 +17,7 @@ struct FailPoint {
     action: String,
 }
 
-pub fn router() -> Router<RouterState> {
+pub(crate) fn router() -> Router<RouterState> {
     Router::new().route("/admin/faults", any(not_found).get(hits).post(set))
 }
 

@@ -16,7 +16,7 @@ use headwater_node_admin_api::health::{Health, HealthStatus, Readiness, Readines
     security(),
     responses((status = 200, body = Health, description = "The process is alive.")),
 )]
-pub async fn health(State(state): State<RouterState>) -> Result<Json<Health>, Problem> {
+pub(crate) async fn health(State(state): State<RouterState>) -> Result<Json<Health>, Problem> {
     if let Ok(node) = state.node() {
         check_health(&node).map_err(Problem::unavailable)?;
     }
@@ -31,7 +31,7 @@ pub async fn health(State(state): State<RouterState>) -> Result<Json<Health>, Pr
     security(),
     responses((status = 200, body = Readiness, description = "The node is ready.")),
 )]
-pub async fn ready(
+pub(crate) async fn ready(
     State(router): State<RouterState>,
     LocalNode(state): LocalNode,
 ) -> Result<Json<Readiness>, Problem> {

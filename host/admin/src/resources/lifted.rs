@@ -16,7 +16,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_millis(400);
 const COMPARISON_TIME: Duration = Duration::from_millis(800);
 
 /// Adds what the active policy permits that the one of `before` did not. The change stands whatever happens here.
-pub async fn report(state: &AdminState, before: &View, active: &mut ActivePolicy) {
+pub(crate) async fn report(state: &AdminState, before: &View, active: &mut ActivePolicy) {
     if !before.is_enforced() {
         return;
     }

@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
     operation_id = "nodes",
     responses((status = 200, body = Vec<Node>, description = "All nodes by id, even evicted or removed ones.")),
 )]
-pub async fn list(LocalNode(state): LocalNode) -> Json<Vec<Node>> {
+pub(crate) async fn list(LocalNode(state): LocalNode) -> Json<Vec<Node>> {
     state.peers.fetch_versions().await;
     let view = state.metadata.view();
     // Empty except on the leader, which tracks heartbeats.
@@ -46,7 +46,10 @@ pub async fn list(LocalNode(state): LocalNode) -> Json<Vec<Node>> {
     params(NodeParam),
     responses((status = 200, body = Node, description = "The node."), BadRequest, NotFound),
 )]
-pub async fn get(LocalNode(state): LocalNode, TargetNode(id): TargetNode) -> Result<Json<Node>, Problem> {
+pub(crate) async fn get(
+    LocalNode(state): LocalNode,
+    TargetNode(id): TargetNode,
+) -> Result<Json<Node>, Problem> {
     let (view, ()) = tokio::join!(biased; latest_view(&state), state.peers.fetch_versions());
     let mut node =
         describe(&state, &view, &state.metadata.present_nodes(), find(&view, id)?, is_stale(&state));
@@ -69,7 +72,7 @@ pub async fn get(LocalNode(state): LocalNode, TargetNode(id): TargetNode) -> Res
     request_body = UpdateNodeRequest,
     responses((status = 200, body = Node, description = "The updated node."), NotFound, Conflict),
 )]
-pub async fn update(
+pub(crate) async fn update(
     LocalNode(state): LocalNode,
     TargetNode(id): TargetNode,
     Json(UpdateNodeRequest { slots, labels, draining }): Json<UpdateNodeRequest>,
@@ -111,7 +114,7 @@ pub(super) fn validate_labels(labels: BTreeMap<String, String>) -> Result<BTreeM
         BadRequest, NotFound, Conflict,
     ),
 )]
-pub async fn evict(
+pub(crate) async fn evict(
     LocalNode(state): LocalNode,
     TargetNode(id): TargetNode,
     Query(query): Query<EvictQuery>,

@@ -17,7 +17,7 @@ use headwater_node_metadata::{Command, PinCommand};
     operation_id = "acquirePin",
     responses((status = 200, body = Pin, description = "The pin is in the metadata archive."), Conflict),
 )]
-pub async fn acquire(LocalNode(state): LocalNode) -> Result<Json<Pin>, Problem> {
+pub(crate) async fn acquire(LocalNode(state): LocalNode) -> Result<Json<Pin>, Problem> {
     let pin = change(&state, state.env.entropy.u64(), PinCommand::Acquire).await?;
     tracing::info!(pin = pin.0.id, "suspended garbage collection for a backup");
     Ok(pin)
@@ -36,7 +36,10 @@ pub async fn acquire(LocalNode(state): LocalNode) -> Result<Json<Pin>, Problem> 
         Conflict,
     ),
 )]
-pub async fn renew(LocalNode(state): LocalNode, PathParam(id): PathParam) -> Result<Json<Pin>, Problem> {
+pub(crate) async fn renew(
+    LocalNode(state): LocalNode,
+    PathParam(id): PathParam,
+) -> Result<Json<Pin>, Problem> {
     change(&state, parse_id(&id)?, PinCommand::Renew).await
 }
 
@@ -48,7 +51,10 @@ pub async fn renew(LocalNode(state): LocalNode, PathParam(id): PathParam) -> Res
     params(PinParam),
     responses((status = 200, body = Pin, description = "The pin no longer exists."), BadRequest, Conflict),
 )]
-pub async fn release(LocalNode(state): LocalNode, PathParam(id): PathParam) -> Result<Json<Pin>, Problem> {
+pub(crate) async fn release(
+    LocalNode(state): LocalNode,
+    PathParam(id): PathParam,
+) -> Result<Json<Pin>, Problem> {
     let pin = change(&state, parse_id(&id)?, PinCommand::Release).await?;
     tracing::info!(pin = pin.0.id, "released the pin of a backup");
     Ok(pin)

@@ -12,7 +12,7 @@ use headwater_node_policy::PlacementRecord;
     operation_id = "placements",
     responses((status = 200, body = PlacementHistory, description = "The most recent placements.")),
 )]
-pub async fn list(LocalNode(state): LocalNode) -> Json<PlacementHistory> {
+pub(crate) async fn list(LocalNode(state): LocalNode) -> Json<PlacementHistory> {
     let view = state.metadata.view();
     let labels = view.nodes().map(|node| (node.id.0, (*node.labels).clone())).collect();
     let placements = state.policies.placements().into_iter().map(|record| {

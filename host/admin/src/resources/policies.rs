@@ -41,7 +41,7 @@ static VALIDATION_LOCK: Mutex<()> = Mutex::const_new(());
     operation_id = "policies",
     responses((status = 200, body = PolicyList, description = "All policies.")),
 )]
-pub async fn list(LocalNode(state): LocalNode) -> Json<PolicyList> {
+pub(crate) async fn list(LocalNode(state): LocalNode) -> Json<PolicyList> {
     let (compiled, faults) = tokio::join!(biased; state.peers.ready_policies(), state.peers.policy_faults());
 
     // Only one node sees a fault in a drain. A sum would count a failed placement once for every node.
@@ -123,7 +123,7 @@ fn audit_log(view: &View) -> Vec<AuditEntry> {
     params(PolicyParam),
     responses((status = 200, body = PolicyComponent, description = "The stored policy."), NotFound, Conflict),
 )]
-pub async fn component(
+pub(crate) async fn component(
     LocalNode(state): LocalNode,
     PathParam(reference): PathParam,
 ) -> Result<Json<PolicyComponent>, Problem> {
@@ -171,7 +171,7 @@ fn last_settings(view: &View, policy: Digest) -> (Config, Option<OnFailure>) {
     ),
     responses((status = 201, body = PushedPolicy, description = "The policy is stored."), Conflict, Refused),
 )]
-pub async fn push(
+pub(crate) async fn push(
     LocalNode(state): LocalNode,
     PolicyName(name): PolicyName,
     Query(query): Query<PushQuery>,
@@ -192,7 +192,7 @@ fn explain_size_limit(problem: Problem) -> Problem {
 }
 
 /// Validates a component and adds it to the metadata.
-pub async fn store(
+pub(crate) async fn store(
     state: &AdminState,
     name: String,
     component: Bytes,
@@ -259,7 +259,7 @@ async fn validate(
 }
 
 /// Runs `check` on a blocking thread, with the cluster size and a deadline.
-pub async fn run_validation<T: Send + 'static>(
+pub(crate) async fn run_validation<T: Send + 'static>(
     state: &AdminState,
     check: impl FnOnce(&Policies, usize, &dyn Fn() -> bool) -> T + Send + 'static,
 ) -> Result<T, Problem> {
@@ -302,7 +302,7 @@ async fn reject(state: &AdminState, name: &str, component: &[u8], error: &CheckE
         NotFound, Conflict,
     ),
 )]
-pub async fn remove(
+pub(crate) async fn remove(
     LocalNode(state): LocalNode,
     PathParam(reference): PathParam,
 ) -> Result<Json<RemovedPolicy>, Problem> {
@@ -312,7 +312,7 @@ pub async fn remove(
 }
 
 /// Looks up a policy by name, digest or unique digest prefix.
-pub fn resolve(view: &View, reference: &str) -> Result<Digest, Problem> {
+pub(crate) fn resolve(view: &View, reference: &str) -> Result<Digest, Problem> {
     if let Some(policy) = view.policy_by_name(reference) {
         return Ok(policy.digest);
     }
@@ -341,7 +341,7 @@ pub fn resolve(view: &View, reference: &str) -> Result<Digest, Problem> {
 }
 
 /// A valid name for a new policy. It is an extractor so that a bad name is rejected before the upload.
-pub struct PolicyName(String);
+pub(crate) struct PolicyName(String);
 
 impl FromRequestParts<RouterState> for PolicyName {
     type Rejection = Problem;

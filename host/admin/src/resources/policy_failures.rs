@@ -16,7 +16,7 @@ const MAX_FAILURES: usize = 64;
     operation_id = "policyFailures",
     responses((status = 200, body = PolicyFailures, description = "The failures on all reachable nodes.")),
 )]
-pub async fn list(LocalNode(state): LocalNode) -> Json<PolicyFailures> {
+pub(crate) async fn list(LocalNode(state): LocalNode) -> Json<PolicyFailures> {
     let view = state.metadata.view();
     let mut by_id = BTreeMap::new();
     let mut missing_nodes = Vec::new();

@@ -21,7 +21,7 @@ const MAX_REJECTIONS: usize = 20;
     params(RoutesQuery),
     responses((status = 200, body = PolicyRoutes, description = "The decisions of all reachable nodes."), BadRequest),
 )]
-pub async fn list(
+pub(crate) async fn list(
     LocalNode(state): LocalNode,
     Query(query): Query<RoutesQuery>,
 ) -> Result<Json<PolicyRoutes>, Problem> {
@@ -34,7 +34,7 @@ pub async fn list(
 }
 
 /// The recent rejections that apply to this name.
-pub async fn rejections_of(state: &AdminState, name: &str) -> Vec<RouteDecision> {
+pub(crate) async fn rejections_of(state: &AdminState, name: &str) -> Vec<RouteDecision> {
     let name = canonical_name(name).into_owned();
     let mut reports = state.peers.request_classes(&ClassFilter::RejectionsOf(name.clone())).await;
     if reports.values().flatten().all(|report| report.classes.is_empty()) {

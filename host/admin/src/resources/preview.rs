@@ -35,7 +35,7 @@ const MAX_EXAMPLES: usize = 20;
         NotFound, Conflict, Refused,
     ),
 )]
-pub async fn run(
+pub(crate) async fn run(
     LocalNode(state): LocalNode,
     PathParam(reference): PathParam,
     Json(request): Json<PreviewRequest>,

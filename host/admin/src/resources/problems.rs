@@ -14,6 +14,6 @@ use headwater_node_admin_api::diagnosis::ClusterProblem;
     operation_id = "problems",
     responses((status = 200, body = Vec<ClusterProblem>, description = "Errors first. Empty if all is well.")),
 )]
-pub async fn list(LocalNode(state): LocalNode) -> Json<Vec<ClusterProblem>> {
+pub(crate) async fn list(LocalNode(state): LocalNode) -> Json<Vec<ClusterProblem>> {
     Json(survey(&state).await.problems.clone())
 }

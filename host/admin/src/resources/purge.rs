@@ -21,7 +21,7 @@ const VERSIONS_REMAIN: &str = "the bucket has or had versioning, so the erased d
     request_body = PurgeRequest,
     responses((status = 200, body = Purge, description = "The progress."), Conflict),
 )]
-pub async fn run(
+pub(crate) async fn run(
     LocalNode(state): LocalNode,
     Json(request): Json<PurgeRequest>,
 ) -> Result<Json<Purge>, Problem> {

@@ -28,7 +28,7 @@ const MAX_LISTED_TRANSFERS: usize = 1_000;
         Conflict,
     ),
 )]
-pub async fn start(
+pub(crate) async fn start(
     LocalNode(state): LocalNode,
     Json(RebalanceRequest { dry_run }): Json<RebalanceRequest>,
 ) -> Result<(StatusCode, Json<RebalancePlan>), Problem> {
@@ -63,7 +63,7 @@ pub async fn start(
     Ok((StatusCode::ACCEPTED, Json(plan)))
 }
 
-pub fn describe_transfer(Step { transfer, reason, .. }: &Step) -> PlannedTransfer {
+pub(crate) fn describe_transfer(Step { transfer, reason, .. }: &Step) -> PlannedTransfer {
     PlannedTransfer {
         stream: transfer.name.to_string(),
         from: transfer.source.0,
@@ -79,7 +79,7 @@ pub fn describe_transfer(Step { transfer, reason, .. }: &Step) -> PlannedTransfe
     operation_id = "rebalanceProgress",
     responses((status = 200, body = RebalanceProgress, description = "The progress.")),
 )]
-pub async fn progress(LocalNode(state): LocalNode) -> Json<RebalanceProgress> {
+pub(crate) async fn progress(LocalNode(state): LocalNode) -> Json<RebalanceProgress> {
     let Progress { running, planned, done, failed } = state.controller.rebalance.progress();
     Json(RebalanceProgress { running, planned, done, failed })
 }

@@ -28,7 +28,7 @@ const ROUTING_TIME: Duration = Duration::from_secs(1);
 
 /// What a policy must do to pass, besides breaking nothing.
 #[derive(Clone, Copy, Default)]
-pub struct Criteria {
+pub(crate) struct Criteria {
     /// The outages that must strand no stream.
     pub survive: Option<Survive>,
     /// Whether it may lift a rule.
@@ -36,7 +36,7 @@ pub struct Criteria {
 }
 
 /// What a rehearsal tries.
-pub enum Scope {
+pub(crate) enum Scope {
     /// The streams, the requests and all outages.
     Policy(Criteria),
     /// Only the drain of this node.
@@ -83,7 +83,7 @@ impl Scope {
         BadRequest, NotFound, Conflict, Refused,
     ),
 )]
-pub async fn run(
+pub(crate) async fn run(
     LocalNode(state): LocalNode,
     PathParam(reference): PathParam,
     Query(query): Query<RehearsalQuery>,
@@ -110,7 +110,7 @@ pub async fn run(
 }
 
 /// Fails unless the policy passes a rehearsal.
-pub async fn check(
+pub(crate) async fn check(
     state: &AdminState,
     policy: Digest,
     settings: &Settings,
@@ -145,7 +145,7 @@ async fn rehearse(
 }
 
 /// Runs one step of the rehearsal of a policy that is compiled on this node.
-pub async fn step(
+pub(crate) async fn step(
     state: &AdminState,
     policy: Digest,
     settings: &Settings,
@@ -225,7 +225,7 @@ pub(super) fn known_requests(state: &AdminState, reports: PerNode<ClassReport>) 
 }
 
 /// The outages of the active policy, as far as one step gets.
-pub async fn active_outages(state: &AdminState, view: &View) -> Result<Vec<Outage>, Problem> {
+pub(crate) async fn active_outages(state: &AdminState, view: &View) -> Result<Vec<Outage>, Problem> {
     let streams =
         try_streams(state, view, view, &Scope::Policy(Criteria::default()), SampleCursor::default()).await?;
     Ok(streams.outages)

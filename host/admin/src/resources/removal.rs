@@ -29,7 +29,7 @@ const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(15);
         BadRequest, NotFound, Conflict,
     ),
 )]
-pub async fn remove(
+pub(crate) async fn remove(
     LocalNode(state): LocalNode,
     TargetNode(id): TargetNode,
     Query(query): Query<RemoveQuery>,
@@ -70,7 +70,7 @@ pub async fn remove(
         BadRequest, NotFound, Conflict,
     ),
 )]
-pub async fn readmit(
+pub(crate) async fn readmit(
     LocalNode(state): LocalNode,
     TargetNode(id): TargetNode,
 ) -> Result<Json<Admission>, Problem> {

@@ -24,7 +24,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
     request_body = RetentionRequest,
     responses((status = 200, body = Stream, description = "The stream with its new limits."), NotFound, NotMatched),
 )]
-pub async fn set(
+pub(crate) async fn set(
     LocalNode(state): LocalNode,
     StreamName(name): StreamName,
     _: Unconditional,
@@ -52,7 +52,7 @@ pub async fn set(
     request_body = TrimRequest,
     responses((status = 200, body = Stream, description = "The stream with its new start."), NotFound, NotMatched),
 )]
-pub async fn trim(
+pub(crate) async fn trim(
     LocalNode(state): LocalNode,
     StreamName(name): StreamName,
     _: Unconditional,
@@ -99,7 +99,7 @@ async fn start_of_last(
 }
 
 /// Rounds up, so that nothing is trimmed early.
-pub fn parse_seconds(age: &str) -> Result<u64, Problem> {
+pub(crate) fn parse_seconds(age: &str) -> Result<u64, Problem> {
     duration(age)
         .map(|age| age.as_secs().saturating_add(u64::from(age.subsec_nanos() > 0)))
         .map_err(Problem::bad)

@@ -14,7 +14,7 @@ use http::HeaderMap;
     operation_id = "access",
     responses((status = 200, body = Access, description = "The role.")),
 )]
-pub async fn get(State(state): State<RouterState>, headers: HeaderMap) -> Json<Access> {
+pub(crate) async fn get(State(state): State<RouterState>, headers: HeaderMap) -> Json<Access> {
     // The router has admitted the request, so any other credential is the read-only token.
     let is_operator = access::check(state.token.as_deref(), &headers).is_ok();
     Json(Access { role: if is_operator { Role::Operator } else { Role::Reader } })

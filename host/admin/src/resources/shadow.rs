@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
         NotFound, Conflict, Refused,
     ),
 )]
-pub async fn start(
+pub(crate) async fn start(
     LocalNode(state): LocalNode,
     Json(request): Json<ShadowRequest>,
 ) -> Result<Json<ShadowPolicy>, Problem> {
@@ -52,7 +52,7 @@ pub async fn start(
     operation_id = "endShadow",
     responses((status = 200, body = NoShadowPolicy, description = "There is no shadow policy.")),
 )]
-pub async fn stop(LocalNode(state): LocalNode) -> Result<Json<NoShadowPolicy>, Problem> {
+pub(crate) async fn stop(LocalNode(state): LocalNode) -> Result<Json<NoShadowPolicy>, Problem> {
     propose(&state, Command::shadow(None)).await?;
     Ok(Json(NoShadowPolicy::default()))
 }
@@ -64,7 +64,7 @@ pub async fn stop(LocalNode(state): LocalNode) -> Result<Json<NoShadowPolicy>, P
     operation_id = "shadowFindings",
     responses((status = 200, body = ShadowReport, description = "The sum over all reachable nodes.")),
 )]
-pub async fn report(LocalNode(state): LocalNode) -> Json<ShadowReport> {
+pub(crate) async fn report(LocalNode(state): LocalNode) -> Json<ShadowReport> {
     let view = state.metadata.view();
     let Some(policy) = view.active_policy().shadow else { return Json(ShadowReport::default()) };
     let (findings, mut classes) = tokio::join!(biased; state.peers.findings(), state.peers.shadow_classes());

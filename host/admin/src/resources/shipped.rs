@@ -16,7 +16,7 @@ use http::StatusCode;
 const EARLIER_RULES: [&str; 2] = ["efaa5e93e277aae1", "7ed8e7d57faf5437"];
 
 /// Text to append when `policy` rejects a configuration. Empty unless this binary has a newer version of it.
-pub fn update_hint(view: &View, policy: Digest) -> String {
+pub(crate) fn update_hint(view: &View, policy: Digest) -> String {
     if !EARLIER_RULES.iter().any(|prefix| policy.to_string().starts_with(prefix)) {
         return String::new();
     }
@@ -34,7 +34,7 @@ pub fn update_hint(view: &View, policy: Digest) -> String {
     operation_id = "shippedPolicies",
     responses((status = 200, body = Vec<ShippedPolicy>, description = "The policies, ordered by name.")),
 )]
-pub async fn list() -> Json<Vec<ShippedPolicy>> {
+pub(crate) async fn list() -> Json<Vec<ShippedPolicy>> {
     let describe = |name: &str| {
         Some(ShippedPolicy { name: name.to_owned(), digest: digest_of(shipped::get(name)?).to_string() })
     };
@@ -49,7 +49,7 @@ pub async fn list() -> Json<Vec<ShippedPolicy>> {
     params(ShippedPolicyParam),
     responses((status = 201, body = PushedPolicy, description = "The policy is stored."), NotFound, Conflict),
 )]
-pub async fn push(
+pub(crate) async fn push(
     LocalNode(state): LocalNode,
     PathParam(name): PathParam,
     // Ignored, but dropping a body that is still arriving makes hyper close the connection.

@@ -26,7 +26,7 @@ use headwater_node_rehearsal::simulate::{Named, Setup, Step, simulate_while};
         NotFound, Conflict,
     ),
 )]
-pub async fn run(
+pub(crate) async fn run(
     LocalNode(state): LocalNode,
     PathParam(reference): PathParam,
     Json(request): Json<SimulationRequest>,

@@ -30,7 +30,10 @@ const TAIL_TIMEOUT: Duration = Duration::from_secs(2);
     params(ListStreamsQuery),
     responses((status = 200, body = StreamPage, description = "One page, ordered by name."), BadRequest),
 )]
-pub async fn list(LocalNode(state): LocalNode, Query(query): Query<ListStreamsQuery>) -> Json<StreamPage> {
+pub(crate) async fn list(
+    LocalNode(state): LocalNode,
+    Query(query): Query<ListStreamsQuery>,
+) -> Json<StreamPage> {
     let view = state.metadata.view();
     let after = query.after.as_deref();
     let prefix = query.prefix.as_deref().unwrap_or_default();
@@ -56,7 +59,10 @@ fn page<'a>(view: &View, matches: impl Iterator<Item = &'a Arc<model::Stream>>, 
     params(StreamParam),
     responses((status = 200, body = Stream, description = "The stream."), NotFound),
 )]
-pub async fn get(LocalNode(state): LocalNode, StreamName(name): StreamName) -> Result<Json<Stream>, Problem> {
+pub(crate) async fn get(
+    LocalNode(state): LocalNode,
+    StreamName(name): StreamName,
+) -> Result<Json<Stream>, Problem> {
     let view = latest_view(&state).await;
     let stream = find(&view, &name)?;
     let mut response = describe(&view, stream);
@@ -70,7 +76,7 @@ pub async fn get(LocalNode(state): LocalNode, StreamName(name): StreamName) -> R
 }
 
 /// The tail of an open stream can be ahead of the metadata, and only its owner knows it.
-pub async fn durable_tail(state: &AdminState, stream: &model::Stream) -> Option<Position> {
+pub(crate) async fn durable_tail(state: &AdminState, stream: &model::Stream) -> Option<Position> {
     let model::Ownership::Opened(session) = stream.ownership else { return Some(stream.end) };
     let request = async {
         if session.node == state.node {
@@ -83,7 +89,11 @@ pub async fn durable_tail(state: &AdminState, stream: &model::Stream) -> Option<
 }
 
 /// Only the owner knows of a closure that is not committed yet. If it does not respond, the metadata decides.
-pub async fn add_uncommitted_close(state: &AdminState, stream: &model::Stream, described: &mut Stream) {
+pub(crate) async fn add_uncommitted_close(
+    state: &AdminState,
+    stream: &model::Stream,
+    described: &mut Stream,
+) {
     let model::Ownership::Opened(session) = stream.ownership else { return };
     if stream.eof {
         return;
@@ -123,7 +133,7 @@ fn describe_reason(reason: model::CloseReason) -> CloseReason {
         NotFound, Conflict, NotMatched,
     ),
 )]
-pub async fn accept_loss(
+pub(crate) async fn accept_loss(
     LocalNode(state): LocalNode,
     StreamName(name): StreamName,
     _: Unconditional,
@@ -142,12 +152,12 @@ pub async fn accept_loss(
     current(&state, &name)
 }
 
-pub fn cluster_time_unknown() -> Problem {
+pub(crate) fn cluster_time_unknown() -> Problem {
     Problem::unavailable("cluster time is not synchronized yet; retry later")
 }
 
 /// Looks up a stream. One that was deleted but is retained for its forks counts as missing.
-pub fn find<'a>(view: &'a View, name: &str) -> Result<&'a model::Stream, Problem> {
+pub(crate) fn find<'a>(view: &'a View, name: &str) -> Result<&'a model::Stream, Problem> {
     match view.stream_by_name(name) {
         Some(stream) if !stream.deleted => Ok(stream),
         _ => Err(Problem::absent(format!("stream {name} not found"))),
@@ -155,7 +165,7 @@ pub fn find<'a>(view: &'a View, name: &str) -> Result<&'a model::Stream, Problem
 }
 
 /// `now` is the committed end, which can be behind the tail.
-pub fn resolve_offset(view: &View, stream: &model::Stream, text: &str) -> Result<Position, Problem> {
+pub(crate) fn resolve_offset(view: &View, stream: &model::Stream, text: &str) -> Result<Position, Problem> {
     let position = offset::parse(text).and_then(|offset| match offset {
         Offset::Start => Ok(Position(0)),
         Offset::Now => Ok(stream.end),
@@ -165,12 +175,12 @@ pub fn resolve_offset(view: &View, stream: &model::Stream, text: &str) -> Result
 }
 
 /// The response to a request that changed a stream.
-pub fn current(state: &AdminState, name: &str) -> Result<Json<Stream>, Problem> {
+pub(crate) fn current(state: &AdminState, name: &str) -> Result<Json<Stream>, Problem> {
     let view = state.metadata.view();
     Ok(Json(describe(&view, find(&view, name)?)))
 }
 
-pub fn describe(view: &View, stream: &model::Stream) -> Stream {
+pub(crate) fn describe(view: &View, stream: &model::Stream) -> Stream {
     let (ownership, owner, last_owner) = match stream.ownership {
         model::Ownership::Unplaced => (Ownership::Unplaced, None, None),
         model::Ownership::Refused(previous) => (Ownership::Unplaced, None, previous.map(|node| node.0)),

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
     operation_id = "subscriptions",
     responses((status = 200, body = Vec<Subscription>, description = "All subscriptions, oldest first.")),
 )]
-pub async fn list(LocalNode(state): LocalNode) -> Json<Vec<Subscription>> {
+pub(crate) async fn list(LocalNode(state): LocalNode) -> Json<Vec<Subscription>> {
     if state.metadata.view().subscription_count() == 0 {
         return Json(Vec::new());
     }

@@ -27,7 +27,7 @@ const MAX_PAGE: u32 = 200;
     request_body = TailRequest,
     responses((status = 200, body = Tail, description = "The data, which may be empty."), NotFound),
 )]
-pub async fn read(
+pub(crate) async fn read(
     LocalNode(state): LocalNode,
     Json(request): Json<TailRequest>,
 ) -> Result<Json<Tail>, Problem> {

@@ -19,7 +19,7 @@ use headwater_node_metadata::{Command, Outcome, tenant};
     params(UsageQuery),
     responses((status = 200, body = UsageReport, description = "One page of segments."), BadRequest),
 )]
-pub async fn usage(
+pub(crate) async fn usage(
     LocalNode(state): LocalNode,
     Query(query): Query<UsageQuery>,
 ) -> Result<Json<UsageReport>, Problem> {
@@ -35,7 +35,7 @@ pub async fn usage(
     operation_id = "quotas",
     responses((status = 200, body = QuotaList, description = "The quotas as they were set.")),
 )]
-pub async fn list(LocalNode(state): LocalNode) -> Json<QuotaList> {
+pub(crate) async fn list(LocalNode(state): LocalNode) -> Json<QuotaList> {
     Json(QuotaList::new(&*latest_view(&state).await))
 }
 
@@ -49,7 +49,7 @@ pub async fn list(LocalNode(state): LocalNode) -> Json<QuotaList> {
     request_body = QuotaRequest,
     responses((status = 200, body = Quota, description = "The new quota."), Conflict),
 )]
-pub async fn set(
+pub(crate) async fn set(
     LocalNode(state): LocalNode,
     Json(request): Json<QuotaRequest>,
 ) -> Result<Json<Quota>, Problem> {
@@ -77,7 +77,7 @@ pub async fn set(
         BadRequest, NotFound, Conflict,
     ),
 )]
-pub async fn remove(
+pub(crate) async fn remove(
     LocalNode(state): LocalNode,
     Query(QuotaQuery { prefix, each, .. }): Query<QuotaQuery>,
 ) -> Result<Json<QuotaList>, Problem> {

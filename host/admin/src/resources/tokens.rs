@@ -28,7 +28,7 @@ const MAX_LIFETIME_SECS: u64 = 100 * 366 * 86_400;
     request_body = TokenRequest,
     responses((status = 200, body = Token, description = "The token, with its secret."), Conflict),
 )]
-pub async fn create(
+pub(crate) async fn create(
     LocalNode(state): LocalNode,
     Json(request): Json<TokenRequest>,
 ) -> Result<Json<Token>, Problem> {
@@ -75,7 +75,7 @@ fn lifetime_ms(text: &str) -> Result<u64, String> {
     operation_id = "tokens",
     responses((status = 200, body = TokenList, description = "The tokens, without their secrets.")),
 )]
-pub async fn list(LocalNode(state): LocalNode) -> Json<TokenList> {
+pub(crate) async fn list(LocalNode(state): LocalNode) -> Json<TokenList> {
     let view = latest_view(&state).await;
     let now_ms = state.env.now_ms();
     let mut tokens: Vec<_> = view.tokens().collect();
@@ -96,7 +96,7 @@ pub async fn list(LocalNode(state): LocalNode) -> Json<TokenList> {
         BadRequest, NotFound, Conflict,
     ),
 )]
-pub async fn revoke(
+pub(crate) async fn revoke(
     LocalNode(state): LocalNode,
     PathParam(id): PathParam,
 ) -> Result<Json<Revocation>, Problem> {

@@ -29,7 +29,10 @@ const MIN_VIA_SHARE: f64 = 0.005;
     params(TopQuery),
     responses((status = 200, body = Top, description = "The traffic that the nodes report."), BadRequest, Conflict),
 )]
-pub async fn get(LocalNode(state): LocalNode, Query(query): Query<TopQuery>) -> Result<Json<Top>, Problem> {
+pub(crate) async fn get(
+    LocalNode(state): LocalNode,
+    Query(query): Query<TopQuery>,
+) -> Result<Json<Top>, Problem> {
     require_statistics(&state.metadata.view())?;
     let traffic = state.peers.traffic().await;
     let view = state.metadata.view();
@@ -38,7 +41,7 @@ pub async fn get(LocalNode(state): LocalNode, Query(query): Query<TopQuery>) -> 
 }
 
 /// Fails at a cluster version without the RPCs for traffic.
-pub fn require_statistics(view: &View) -> Result<(), Problem> {
+pub(crate) fn require_statistics(view: &View) -> Result<(), Problem> {
     match view.version() {
         version if version >= V16 => Ok(()),
         version => Err(Problem::conflict(format!(

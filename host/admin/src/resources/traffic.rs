@@ -22,7 +22,7 @@ use std::time::Duration;
     operation_id = "traffic",
     responses((status = 200, body = Traffic, description = "The counters of all reachable nodes.")),
 )]
-pub async fn get(LocalNode(state): LocalNode) -> Json<Traffic> {
+pub(crate) async fn get(LocalNode(state): LocalNode) -> Json<Traffic> {
     let mut nodes = Vec::new();
     let mut missing_nodes = Vec::new();
     for (node, response) in &survey(&state).await.responses {
@@ -43,7 +43,7 @@ pub async fn get(LocalNode(state): LocalNode) -> Json<Traffic> {
     operation_id = "traffic_history",
     responses((status = 200, body = TrafficHistory, description = "The counters of all reachable nodes."), Conflict),
 )]
-pub async fn history(LocalNode(state): LocalNode) -> Result<Json<TrafficHistory>, Problem> {
+pub(crate) async fn history(LocalNode(state): LocalNode) -> Result<Json<TrafficHistory>, Problem> {
     let view = state.metadata.view();
     let now_ms = state.env.now_ms();
     super::top::require_statistics(&view)?;

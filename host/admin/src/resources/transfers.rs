@@ -24,7 +24,7 @@ use std::sync::Arc;
         NotFound, Conflict, NotMatched,
     ),
 )]
-pub async fn start(
+pub(crate) async fn start(
     LocalNode(state): LocalNode,
     _: Unconditional,
     Json(TransferRequest { stream: name, to, force }): Json<TransferRequest>,
@@ -104,7 +104,7 @@ async fn checked_command(
         BadRequest, NotFound, Conflict, NotMatched,
     ),
 )]
-pub async fn cancel(
+pub(crate) async fn cancel(
     LocalNode(state): LocalNode,
     Query(query): Query<StreamQuery>,
     _: Unconditional,

@@ -19,7 +19,7 @@ const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(60);
     operation_id = "upgradeStatus",
     responses((status = 200, body = UpgradeStatus, description = "What the running processes report.")),
 )]
-pub async fn status(LocalNode(state): LocalNode) -> Json<UpgradeStatus> {
+pub(crate) async fn status(LocalNode(state): LocalNode) -> Json<UpgradeStatus> {
     // Catch up first: the upgrade may have been finalized through another node.
     latest_view(&state).await;
     let status = state.metadata.upgrade_status().await;
@@ -47,7 +47,7 @@ pub async fn status(LocalNode(state): LocalNode) -> Json<UpgradeStatus> {
         Conflict,
     ),
 )]
-pub async fn finalize(LocalNode(state): LocalNode) -> Result<Json<FinalizeResponse>, Problem> {
+pub(crate) async fn finalize(LocalNode(state): LocalNode) -> Result<Json<FinalizeResponse>, Problem> {
     let cluster_version = state.metadata.finalize_upgrade().await.map_err(|error| match error {
         FinalizeError::Blocked(_) => Problem::conflict(error.to_string()),
         FinalizeError::Unavailable(_) => Problem::unavailable(error.to_string()),

@@ -16,7 +16,7 @@ const MAX_RECORD_BYTES: usize = 1 << 30;
 /// Arguments of `headwater bench`.
 #[derive(Args, Clone, Debug)]
 #[command(args_conflicts_with_subcommands = true)]
-pub struct BenchArgs {
+pub(crate) struct BenchArgs {
     #[command(subcommand)]
     pub(super) command: Option<BenchCommand>,
     /// URL under which to create streams, on any node or any other Durable Streams server.
@@ -119,7 +119,7 @@ fn header(text: &str) -> anyhow::Result<(HeaderName, HeaderValue)> {
 }
 
 #[derive(Subcommand, Clone, Debug)]
-pub enum BenchCommand {
+pub(crate) enum BenchCommand {
     /// Measure failover time by repeatedly killing a stream's owner in a dedicated local cluster.
     Failover(failover::FailoverArgs),
     /// Measure the memory use and delivery time of live readers on a dedicated local node.

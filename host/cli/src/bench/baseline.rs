@@ -20,7 +20,7 @@ use std::sync::Arc;
 const BLOCK: [u8; 4096] = [b'p'; 4096];
 
 /// Measures a bare hyper server under the same load as the cluster.
-pub async fn http(args: &BenchArgs, driver: &Driver) -> anyhow::Result<Measurement> {
+pub(crate) async fn http(args: &BenchArgs, driver: &Driver) -> anyhow::Result<Measurement> {
     let listener = driver.env.net.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await?;
     let urls = Arc::new([format!("http://{}/", listener.local())]);
     let server = tokio::spawn(async move {
@@ -43,7 +43,7 @@ async fn bare(request: Request<Incoming>) -> Result<Response<Empty<Bytes>>, Infa
 }
 
 /// Measures 4 KiB writes with fsync: to a new file, and within a preallocated file.
-pub fn disk(args: &BenchArgs, driver: &Driver) -> anyhow::Result<[(&'static str, Measurement); 2]> {
+pub(crate) fn disk(args: &BenchArgs, driver: &Driver) -> anyhow::Result<[(&'static str, Measurement); 2]> {
     let name = format!("headwater-bench-{:016x}", driver.env.entropy.u64());
     let dir = args.dir.clone().unwrap_or_else(std::env::temp_dir);
     let path = dir.join(name);

@@ -8,11 +8,11 @@ use serde::Deserialize;
 use std::sync::Arc;
 
 /// The most bytes that an entry has beside its record.
-pub const ENTRY_OVERHEAD: usize = 128;
+pub(crate) const ENTRY_OVERHEAD: usize = 128;
 
 /// Appends a record to each of the next streams in round-robin order, with one request.
 #[derive(Clone)]
-pub struct AppendBatch {
+pub(crate) struct AppendBatch {
     url: Arc<str>,
     /// The start of the entry of each stream, up to its record.
     heads: Arc<[String]>,
@@ -29,7 +29,7 @@ struct EntryResult {
 
 impl AppendBatch {
     /// The `streams` are URLs whose last segment is directly below `root`.
-    pub fn new(root: &str, streams: &[String], size: usize, entries: usize) -> AppendBatch {
+    pub(crate) fn new(root: &str, streams: &[String], size: usize, entries: usize) -> AppendBatch {
         let head = |url: &String| {
             let name = url.rsplit('/').next().unwrap_or_default();
             format!(r#"{{"stream":"{name}","headers":{{"content-type":"application/octet-stream"}},"text":""#)

@@ -25,7 +25,7 @@ const NEEDS_TOKEN: &str = "; pass a token that may create, append, read and dele
 
 /// A response whose body has been read.
 #[derive(Debug)]
-pub struct Response {
+pub(crate) struct Response {
     /// The status.
     pub status: StatusCode,
     /// The final URL, without its query.
@@ -43,7 +43,7 @@ pub struct Response {
 
 impl Response {
     /// Fails unless the status is one of `statuses`.
-    pub fn expect(self, statuses: &[u16]) -> anyhow::Result<Response> {
+    pub(crate) fn expect(self, statuses: &[u16]) -> anyhow::Result<Response> {
         if statuses.contains(&self.status.as_u16()) {
             return Ok(self);
         }
@@ -55,7 +55,7 @@ impl Response {
 }
 
 /// The connections of one worker.
-pub struct Connection {
+pub(crate) struct Connection {
     /// Extra headers, and the only server that receives them: they may be credentials.
     pub headers: Option<Arc<(Uri, HeaderMap)>>,
     /// The `Authorization` value for every request. It limits which redirects are followed.
@@ -68,20 +68,20 @@ pub struct Connection {
 
 impl Connection {
     /// Creates a client that connects on first use.
-    pub fn new(env: &Env) -> Connection {
+    pub(crate) fn new(env: &Env) -> Connection {
         let env = env.clone();
         let roots = Roots::default();
         Connection { headers: None, token: None, roots, proxies: Proxies::default(), env, open: Vec::new() }
     }
 
     /// Connects to a server ahead of the first request.
-    pub async fn connect(&mut self, uri: &Uri) -> anyhow::Result<()> {
+    pub(crate) async fn connect(&mut self, uri: &Uri) -> anyhow::Result<()> {
         let env = self.env.clone();
         with_timeout(&env, self.sender(uri)).await.map(drop).with_context(|| format!("cannot reach {uri}"))
     }
 
     /// Sends a request and follows redirects.
-    pub async fn call(&mut self, method: Method, url: &str, body: Bytes) -> anyhow::Result<Response> {
+    pub(crate) async fn call(&mut self, method: Method, url: &str, body: Bytes) -> anyhow::Result<Response> {
         let env = self.env.clone();
         let result = with_timeout(&env, self.follow(&method, url, body)).await;
         if result.is_err() {
@@ -215,7 +215,7 @@ impl Connection {
 }
 
 /// Whether two URLs have the same scheme, host and port.
-pub fn same_origin(a: &Uri, b: &Uri) -> bool {
+pub(crate) fn same_origin(a: &Uri, b: &Uri) -> bool {
     a.scheme() == b.scheme() && a.authority() == b.authority()
 }
 

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 /// The unit of work that is timed. Each worker has its own clone.
-pub trait Operation: Clone + Send + 'static {
+pub(crate) trait Operation: Clone + Send + 'static {
     /// Performs the operation with this sequence number and returns the size of its payload.
     fn run(
         &mut self,
@@ -36,7 +36,7 @@ pub trait Operation: Clone + Send + 'static {
 
 /// The settings of a load generator.
 #[derive(Clone)]
-pub struct Driver {
+pub(crate) struct Driver {
     pub env: Env,
     pub connections: usize,
     /// Extra headers, and the server that receives them.
@@ -62,7 +62,7 @@ struct Run {
 
 impl Driver {
     /// Creates a driver that prints nothing.
-    pub fn new(env: &Env, connections: usize) -> Driver {
+    pub(crate) fn new(env: &Env, connections: usize) -> Driver {
         Driver {
             env: env.clone(),
             connections,
@@ -76,12 +76,12 @@ impl Driver {
     }
 
     /// The same driver, printing its progress every second.
-    pub fn labelled(&self, label: &'static str) -> Driver {
+    pub(crate) fn labelled(&self, label: &'static str) -> Driver {
         Driver { label: Some(label), ..self.clone() }
     }
 
     /// Runs one worker per connection and merges their results.
-    pub async fn run(&self, schedule: Schedule, operation: impl Operation) -> Measurement {
+    pub(crate) async fn run(&self, schedule: Schedule, operation: impl Operation) -> Measurement {
         // At a low rate, handshakes would otherwise dominate the upper percentiles.
         let servers =
             if matches!(schedule, Schedule::OpenLoop { .. }) { operation.servers() } else { Vec::new() };
@@ -112,7 +112,7 @@ impl Driver {
     }
 
     /// A client with this driver's headers and credentials.
-    pub fn connection(&self) -> Connection {
+    pub(crate) fn connection(&self) -> Connection {
         let mut connection = Connection::new(&self.env);
         connection.headers.clone_from(&self.headers);
         connection.token.clone_from(&self.token);

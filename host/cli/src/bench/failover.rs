@@ -21,7 +21,7 @@ use std::time::Duration;
 
 /// Arguments of `headwater bench failover`.
 #[derive(Args, Clone, Debug)]
-pub struct FailoverArgs {
+pub(crate) struct FailoverArgs {
     /// Number of nodes.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(3..=50))]
     nodes: u16,
@@ -63,7 +63,7 @@ struct Benchmark {
 }
 
 /// Runs the benchmark.
-pub async fn run(args: FailoverArgs, env: Env) -> anyhow::Result<Exit> {
+pub(crate) async fn run(args: FailoverArgs, env: Env) -> anyhow::Result<Exit> {
     let cluster = LocalCluster::prepare(&env, &args.dir, args.nodes, args.port).await?;
     let flags = vec![format!("--evict-after={}", args.evict_after), format!("--failover={}", args.failover)];
     let cluster = cluster.serve_args(flags).start()?;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 #[derive(Clone, Debug)]
-pub struct Histogram {
+pub(crate) struct Histogram {
     micros: hdrhistogram::Histogram<u64>,
     /// The exact maximum; hdrhistogram rounds up to a bucket boundary.
     max: u64,
@@ -16,27 +16,27 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    pub fn record(&mut self, latency: Duration) {
+    pub(crate) fn record(&mut self, latency: Duration) {
         let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
         self.micros.record(micros).expect("the histogram resizes automatically");
         self.max = self.max.max(micros);
     }
 
-    pub fn merge(&mut self, other: &Histogram) {
+    pub(crate) fn merge(&mut self, other: &Histogram) {
         self.micros.add(&other.micros).expect("the histogram resizes automatically");
         self.max = self.max.max(other.max);
     }
 
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.micros.len()
     }
 
     /// The latency at a quantile from 0 to 1, or zero if the histogram is empty.
-    pub fn quantile(&self, quantile: f64) -> Duration {
+    pub(crate) fn quantile(&self, quantile: f64) -> Duration {
         Duration::from_micros(self.micros.value_at_quantile(quantile).min(self.max))
     }
 
-    pub fn max(&self) -> Duration {
+    pub(crate) fn max(&self) -> Duration {
         Duration::from_micros(self.max)
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// The results of one workload.
 #[derive(Clone, Debug, Default)]
-pub struct Measurement {
+pub(crate) struct Measurement {
     /// Latencies of successful operations.
     pub latencies: Histogram,
     /// In an open loop, the latencies from the actual rather than the intended send times.
@@ -26,7 +26,7 @@ pub struct Measurement {
 
 impl Measurement {
     /// Records one operation, with its payload size if it succeeded.
-    pub fn record(&mut self, outcome: anyhow::Result<usize>, time: Duration) {
+    pub(crate) fn record(&mut self, outcome: anyhow::Result<usize>, time: Duration) {
         match outcome {
             Ok(bytes) => {
                 self.latencies.record(time);
@@ -40,7 +40,7 @@ impl Measurement {
     }
 
     /// Merges the results of a concurrent worker.
-    pub fn merge(&mut self, other: &Measurement) {
+    pub(crate) fn merge(&mut self, other: &Measurement) {
         self.latencies.merge(&other.latencies);
         self.service_times.merge(&other.service_times);
         self.bytes += other.bytes;
@@ -51,18 +51,18 @@ impl Measurement {
     }
 
     /// Fails if any operation did.
-    pub fn without_errors(self) -> anyhow::Result<Measurement> {
+    pub(crate) fn without_errors(self) -> anyhow::Result<Measurement> {
         if let Some(error) = &self.error {
             bail!("{} failed, the first: {error}", plural(self.errors, "request"));
         }
         Ok(self)
     }
 
-    pub fn rate(&self) -> f64 {
+    pub(crate) fn rate(&self) -> f64 {
         self.latencies.count() as f64 / self.elapsed.as_secs_f64().max(1e-9)
     }
 
-    pub fn megabytes_per_second(&self) -> f64 {
+    pub(crate) fn megabytes_per_second(&self) -> f64 {
         self.bytes as f64 / 1e6 / self.elapsed.as_secs_f64().max(1e-9)
     }
 }

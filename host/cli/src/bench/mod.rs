@@ -19,7 +19,7 @@ mod throughput;
 mod throughput_test;
 mod workload;
 
-pub use args::BenchArgs;
+pub(crate) use args::BenchArgs;
 
 use args::BenchCommand;
 use futures_util::FutureExt;
@@ -27,7 +27,7 @@ use headwater_node_admin_api::Exit;
 use headwater_node_env::Env;
 
 /// Runs the selected benchmark.
-pub async fn run(mut args: BenchArgs, env: Env) -> anyhow::Result<Exit> {
+pub(crate) async fn run(mut args: BenchArgs, env: Env) -> anyhow::Result<Exit> {
     crate::output::note_if_unoptimised();
     let running = match args.command.take() {
         Some(BenchCommand::Failover(args)) => failover::run(args, env).boxed_local(),

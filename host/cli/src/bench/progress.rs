@@ -8,18 +8,18 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 #[derive(Default)]
-pub struct Progress {
+pub(crate) struct Progress {
     succeeded: AtomicU64,
     failed: AtomicU64,
 }
 
 impl Progress {
-    pub fn record(&self, succeeded: bool) {
+    pub(crate) fn record(&self, succeeded: bool) {
         count(if succeeded { &self.succeeded } else { &self.failed });
     }
 
     /// Prints a line every second, with the rate during that second.
-    pub async fn print(&self, env: &Env, label: &str, schedule: Schedule) -> Infallible {
+    pub(crate) async fn print(&self, env: &Env, label: &str, schedule: Schedule) -> Infallible {
         let start = env.clock.monotonic();
         let mut last_time = start;
         let mut last_count = 0;

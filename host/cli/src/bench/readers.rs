@@ -18,7 +18,7 @@ use tokio::process::Child;
 
 /// Arguments of `headwater bench readers`.
 #[derive(Args, Clone, Debug)]
-pub struct ReadersArgs {
+pub(crate) struct ReadersArgs {
     /// Number of SSE readers.
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     readers: usize,
@@ -46,7 +46,7 @@ const EVENT_TIMEOUT: Duration = Duration::from_secs(180);
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs the benchmark.
-pub async fn run(args: ReadersArgs, env: Env) -> anyhow::Result<Exit> {
+pub(crate) async fn run(args: ReadersArgs, env: Env) -> anyhow::Result<Exit> {
     let files = headwater_node_env::open_files();
     ensure!(
         args.readers as u64 + 1000 <= files - files / 8,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// All measurements of a run, in order.
 #[derive(Default)]
-pub struct Report {
+pub(crate) struct Report {
     rows: Vec<(&'static str, Measurement)>,
 }
 
@@ -22,7 +22,7 @@ fn milliseconds(time: Duration) -> f64 {
 
 impl Report {
     /// Adds a measurement. Fails if none of its requests succeeded.
-    pub fn add(&mut self, name: &'static str, row: Measurement) -> anyhow::Result<()> {
+    pub(crate) fn add(&mut self, name: &'static str, row: Measurement) -> anyhow::Result<()> {
         ensure!(
             row.latencies.count() > 0,
             "{name}: no request succeeded: {}",
@@ -47,7 +47,7 @@ impl Report {
     }
 
     /// Prints the measurements and ratios.
-    pub fn print(&self, as_json: bool) {
+    pub(crate) fn print(&self, as_json: bool) {
         if as_json {
             return print_json(&self.json());
         }
@@ -90,7 +90,7 @@ impl Report {
         ratios
     }
 
-    pub fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         let rows = self.rows.iter().map(|(name, row)| {
             json!({
                 "what": name,

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 /// Arguments of `headwater bench restore`.
 #[derive(Args, Clone, Debug)]
-pub struct RestoreArgs {
+pub(crate) struct RestoreArgs {
     /// Number of streams.
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..))]
     streams: u32,
@@ -41,7 +41,7 @@ const RECORD: &[u8] = &[b'x'; 100];
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Runs the benchmark.
-pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
+pub(crate) async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
     // Data from an earlier run would distort the results.
     let is_used = env.disk.list(&args.dir).is_ok_and(|entries| !entries.is_empty());
     ensure!(!is_used, "{} is not empty; remove it or choose another --dir", args.dir.display());

@@ -6,7 +6,7 @@ use std::time::Duration;
 const GRACE: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
-pub enum Schedule {
+pub(crate) enum Schedule {
     /// This many operations, as fast as possible.
     Count(usize),
     /// Like `Count`, but each worker stops at its first failure.
@@ -19,7 +19,7 @@ pub enum Schedule {
 
 impl Schedule {
     /// The number of operations, if it is known in advance.
-    pub fn total(self) -> Option<usize> {
+    pub(crate) fn total(self) -> Option<usize> {
         match self {
             Schedule::Count(count) | Schedule::CountUntilFailure(count) => Some(count),
             Schedule::ClosedLoop(_) => None,
@@ -30,7 +30,7 @@ impl Schedule {
         }
     }
 
-    pub fn duration(self) -> Option<Duration> {
+    pub(crate) fn duration(self) -> Option<Duration> {
         match self {
             Schedule::Count(_) | Schedule::CountUntilFailure(_) => None,
             Schedule::ClosedLoop(duration) | Schedule::OpenLoop { duration, .. } => Some(duration),
@@ -38,13 +38,13 @@ impl Schedule {
     }
 
     /// The intended send time of an operation in an open loop.
-    pub fn due(self, number: usize) -> Option<Duration> {
+    pub(crate) fn due(self, number: usize) -> Option<Duration> {
         let Schedule::OpenLoop { rate, .. } = self else { return None };
         Some(Duration::from_secs(number as u64) / rate)
     }
 
     /// Whether a worker with this many failures must stop, even if operations remain.
-    pub fn is_over(self, now: Duration, failures: u64) -> bool {
+    pub(crate) fn is_over(self, now: Duration, failures: u64) -> bool {
         match self {
             Schedule::Count(_) => false,
             Schedule::CountUntilFailure(_) => failures > 0,

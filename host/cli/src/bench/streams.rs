@@ -21,16 +21,21 @@ const DELETE_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The URLs of the streams that a benchmark may have created. Each is a prefix followed by a number.
 #[derive(Clone, Default)]
-pub struct Streams(Arc<Mutex<Vec<String>>>);
+pub(crate) struct Streams(Arc<Mutex<Vec<String>>>);
 
 impl Streams {
     /// Creates empty streams.
-    pub async fn create(&self, driver: &Driver, prefix: &str, count: usize) -> Measurement {
+    pub(crate) async fn create(&self, driver: &Driver, prefix: &str, count: usize) -> Measurement {
         driver.run(Schedule::Count(count), Create { streams: self.clone(), prefix: prefix.into() }).await
     }
 
     /// Creates streams, appends once to place them, and returns their URLs after redirects.
-    pub async fn open(&self, driver: &Driver, prefix: &str, count: usize) -> anyhow::Result<Arc<[String]>> {
+    pub(crate) async fn open(
+        &self,
+        driver: &Driver,
+        prefix: &str,
+        count: usize,
+    ) -> anyhow::Result<Arc<[String]>> {
         let open =
             Open { create: Create { streams: self.clone(), prefix: prefix.into() }, urls: Arc::default() };
         driver.run(Schedule::CountUntilFailure(count), open.clone()).await.without_errors()?;
@@ -39,7 +44,7 @@ impl Streams {
     }
 
     /// Deletes the streams, even if the driver was stopped, and returns their number.
-    pub async fn delete(&self, driver: &Driver) -> anyhow::Result<u64> {
+    pub(crate) async fn delete(&self, driver: &Driver) -> anyhow::Result<u64> {
         let urls: Arc<[String]> = std::mem::take(&mut *self.0.lock()).into();
         let driver = Driver { stop: CancellationToken::new(), ..driver.clone() };
         let schedule = Schedule::CountUntilFailure(urls.len());

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 /// Runs the benchmark.
-pub async fn run(args: BenchArgs, env: Env) -> anyhow::Result<Exit> {
+pub(crate) async fn run(args: BenchArgs, env: Env) -> anyhow::Result<Exit> {
     args.check(headwater_node_env::open_files())?;
     let stop = CancellationToken::new();
     let trigger = stop.clone();
@@ -41,7 +41,11 @@ pub async fn run(args: BenchArgs, env: Env) -> anyhow::Result<Exit> {
 }
 
 /// Measures the server, then deletes the streams whatever the outcome.
-pub async fn benchmark(args: &BenchArgs, env: &Env, stop: &CancellationToken) -> anyhow::Result<Report> {
+pub(crate) async fn benchmark(
+    args: &BenchArgs,
+    env: &Env,
+    stop: &CancellationToken,
+) -> anyhow::Result<Report> {
     let server: Uri = args.url.parse().context("invalid --url: percent-encode its path")?;
     let headers: HeaderMap = args.header.iter().cloned().collect();
     let token = args.credentials.token(env)?;

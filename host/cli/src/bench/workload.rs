@@ -11,13 +11,13 @@ use url::form_urlencoded::byte_serialize;
 
 /// Appends a record to the streams in round-robin order.
 #[derive(Clone)]
-pub struct Append {
+pub(crate) struct Append {
     urls: Arc<[String]>,
     record: Bytes,
 }
 
 impl Append {
-    pub fn new(urls: Arc<[String]>, size: usize) -> Append {
+    pub(crate) fn new(urls: Arc<[String]>, size: usize) -> Append {
         Append { urls, record: vec![b'x'; size].into() }
     }
 }
@@ -42,7 +42,7 @@ impl Operation for Append {
 
 /// Reads the next page of a stream. At its end, the worker starts on another stream.
 #[derive(Clone)]
-pub struct CatchUp {
+pub(crate) struct CatchUp {
     urls: Arc<[String]>,
     workers: usize,
     stream: Option<usize>,
@@ -51,7 +51,7 @@ pub struct CatchUp {
 }
 
 impl CatchUp {
-    pub fn new(urls: Arc<[String]>, workers: usize) -> CatchUp {
+    pub(crate) fn new(urls: Arc<[String]>, workers: usize) -> CatchUp {
         CatchUp { urls, workers, stream: None, offset: None }
     }
 }
@@ -73,7 +73,7 @@ impl Operation for CatchUp {
 
 /// Sends one request to the stream whose URL is `prefix` followed by the operation's number.
 #[derive(Clone)]
-pub struct NumberedRequest {
+pub(crate) struct NumberedRequest {
     pub prefix: String,
     pub method: Method,
     pub body: &'static [u8],

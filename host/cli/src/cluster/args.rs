@@ -7,14 +7,14 @@ use headwater_node_admin_api::values::{LabelList, duration, label_list, size};
 use std::time::Duration;
 
 #[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Switch {
+pub(crate) enum Switch {
     On,
     Off,
 }
 
 /// Cluster administration commands.
 #[derive(Subcommand, Clone, Debug)]
-pub enum ClusterCommand {
+pub(crate) enum ClusterCommand {
     /// Show the cluster's problems, leader, members, stream counts and active policy.
     Cluster {
         #[command(flatten)]

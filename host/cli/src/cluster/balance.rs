@@ -7,7 +7,7 @@ use headwater_node_admin_api::balance::{AffectedStreams, AutoRebalance, Balance}
 
 const PATH: &str = "/admin/balance";
 
-pub async fn status(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
+pub(crate) async fn status(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     let body = client.get(PATH).await?;
     if as_json {
         print_json(&body);
@@ -28,7 +28,7 @@ pub async fn status(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
 }
 
 /// Prints a failure instead of returning it, so that the rest of the cluster status still appears.
-pub async fn print_summary(client: &AdminClient) {
+pub(crate) async fn print_summary(client: &AdminClient) {
     match client.get(PATH).await.and_then(|body| decode(&body)) {
         Ok(balance) => {
             summarize(&balance);

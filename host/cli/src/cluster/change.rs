@@ -15,14 +15,20 @@ use std::time::Duration;
 /// A change may be the repair of a broken cluster, so it does not wait longer for its rehearsal.
 const REHEARSAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub enum Change {
+pub(crate) enum Change {
     Slots(u32),
     Labels { set: Vec<(String, String)>, remove: Vec<String> },
     Drain { wait: bool },
     Remove { force: bool },
 }
 
-pub async fn run(admin: &AdminFlags, env: &Env, node: u64, change: Change, dry_run: bool) -> Result<()> {
+pub(crate) async fn run(
+    admin: &AdminFlags,
+    env: &Env,
+    node: u64,
+    change: Change,
+    dry_run: bool,
+) -> Result<()> {
     let client = admin.client(env.clone())?;
     // A rehearsal has a route of its own, so no release can take a dry run for the change.
     let request = change.rehearsal(&client, node).await?;

@@ -16,7 +16,7 @@ const PATH: &str = "/admin/problems";
 /// A working node responds within 2 s, whatever the state of the others.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
-pub async fn run(admin: AdminFlags, survive: Option<Survive>, env: Env) -> anyhow::Result<Exit> {
+pub(crate) async fn run(admin: AdminFlags, survive: Option<Survive>, env: Env) -> anyhow::Result<Exit> {
     let client = admin.client(env.clone())?.timeout(TIMEOUT);
     let mut body = client
         .get(PATH)
@@ -39,7 +39,7 @@ pub async fn run(admin: AdminFlags, survive: Option<Survive>, env: Env) -> anyho
     Ok(if problems.iter().any(is_error) { Exit::Error } else { Exit::Done })
 }
 
-pub async fn problems(client: &AdminClient) -> anyhow::Result<Vec<ClusterProblem>> {
+pub(crate) async fn problems(client: &AdminClient) -> anyhow::Result<Vec<ClusterProblem>> {
     decode(&client.get(PATH).await?)
 }
 
@@ -48,14 +48,14 @@ fn is_error(problem: &ClusterProblem) -> bool {
 }
 
 /// `2 errors, 1 warning`.
-pub fn summary(problems: &[ClusterProblem]) -> String {
+pub(crate) fn summary(problems: &[ClusterProblem]) -> String {
     let errors = problems.iter().filter(|problem| is_error(problem)).count();
     let counts = [(errors, "error"), (problems.len() - errors, "warning")].into_iter().filter(|it| it.0 > 0);
     counts.map(|(count, noun)| plural(count as u64, noun)).collect::<Vec<_>>().join(", ")
 }
 
 /// Two lines for each problem, aligned with the values of `headwater cluster`.
-pub fn render(problems: &[ClusterProblem]) -> String {
+pub(crate) fn render(problems: &[ClusterProblem]) -> String {
     let lines =
         problems.iter().flat_map(|ClusterProblem { severity, code, message, remedy, stale, .. }| {
             let stale = if *stale { " (stale)" } else { "" };

@@ -10,7 +10,12 @@ use headwater_node_admin_api::explain::{
 };
 use headwater_node_protocol::time;
 
-pub async fn run(client: &AdminClient, name: &str, node: Option<u64>, as_json: bool) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    client: &AdminClient,
+    name: &str,
+    node: Option<u64>,
+    as_json: bool,
+) -> anyhow::Result<()> {
     let query = ExplainQuery { stream: paths::stream(name), node };
     let body = client.get(&format!("/admin/explain?{query}")).await?;
     if as_json {
@@ -54,7 +59,7 @@ pub async fn run(client: &AdminClient, name: &str, node: Option<u64>, as_json: b
     Ok(())
 }
 
-pub async fn export(
+pub(crate) async fn export(
     client: &AdminClient,
     name: &str,
     index: Option<u64>,

@@ -3,7 +3,7 @@
 mod args;
 mod balance;
 mod change;
-pub mod doctor;
+pub(crate) mod doctor;
 mod explain;
 mod nodes;
 mod rebalance;
@@ -12,10 +12,10 @@ mod status;
 mod streams;
 mod summary;
 mod top;
-pub mod upgrade;
+pub(crate) mod upgrade;
 mod wait;
 
-pub use args::ClusterCommand;
+pub(crate) use args::ClusterCommand;
 
 use crate::client::AdminFlags;
 use crate::output::show;
@@ -27,7 +27,7 @@ use headwater_node_admin_api::values::show_duration;
 use headwater_node_env::Env;
 
 /// Runs a cluster administration command.
-pub async fn run(command: ClusterCommand, env: Env) -> anyhow::Result<Exit> {
+pub(crate) async fn run(command: ClusterCommand, env: Env) -> anyhow::Result<Exit> {
     let client = |admin: &AdminFlags| admin.client(env.clone());
     match command {
         ClusterCommand::Cluster { admin } => status::cluster(&client(&admin)?, admin.json).await?,

@@ -9,18 +9,18 @@ use headwater_node_admin_api::nodes::{EvictQuery, Node, UpdateNodeRequest};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-pub async fn set_slots(client: &AdminClient, id: u64, slots: u32) -> anyhow::Result<Value> {
+pub(crate) async fn set_slots(client: &AdminClient, id: u64, slots: u32) -> anyhow::Result<Value> {
     let request = UpdateNodeRequest { slots: Some(slots), ..Default::default() };
     client.submit(&paths::admin_node(id), &request).await
 }
 
-pub async fn set_draining(client: &AdminClient, id: u64, draining: bool) -> anyhow::Result<Value> {
+pub(crate) async fn set_draining(client: &AdminClient, id: u64, draining: bool) -> anyhow::Result<Value> {
     let request = UpdateNodeRequest { draining: Some(draining), ..Default::default() };
     client.submit(&paths::admin_node(id), &request).await
 }
 
 /// Merges the changes into the current labels, because the API replaces the whole set.
-pub async fn merge_labels(
+pub(crate) async fn merge_labels(
     client: &AdminClient,
     id: u64,
     set: &[(String, String)],
@@ -37,7 +37,7 @@ pub async fn merge_labels(
     Ok(labels)
 }
 
-pub async fn set_labels(
+pub(crate) async fn set_labels(
     client: &AdminClient,
     id: u64,
     labels: BTreeMap<String, String>,
@@ -46,12 +46,12 @@ pub async fn set_labels(
     client.submit(&paths::admin_node(id), &request).await
 }
 
-pub async fn evict(client: &AdminClient, id: u64, force: bool) -> anyhow::Result<Value> {
+pub(crate) async fn evict(client: &AdminClient, id: u64, force: bool) -> anyhow::Result<Value> {
     client.delete(&format!("{}?{}", paths::admin_node(id), EvictQuery { if_silent: !force })).await
 }
 
 /// Resolves a divergence in favour of node `id`, and prints the outcome for each node.
-pub async fn keep_state(client: &AdminClient, id: u64, as_json: bool) -> anyhow::Result<()> {
+pub(crate) async fn keep_state(client: &AdminClient, id: u64, as_json: bool) -> anyhow::Result<()> {
     let body = client.submit("/admin/state", &KeepStateRequest { keep: id }).await?;
     if as_json {
         print_json(&body);

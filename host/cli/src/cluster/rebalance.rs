@@ -14,7 +14,7 @@ use serde_json::json;
 const PATH: &str = "/admin/rebalance";
 
 /// Prints the plan and, unless this is a dry run, waits for its transfers.
-pub async fn run(client: &AdminClient, env: &Env, dry_run: bool, as_json: bool) -> anyhow::Result<()> {
+pub(crate) async fn run(client: &AdminClient, env: &Env, dry_run: bool, as_json: bool) -> anyhow::Result<()> {
     let body = client.submit(PATH, &RebalanceRequest { dry_run }).await?;
     if dry_run && as_json {
         print_json(&body);

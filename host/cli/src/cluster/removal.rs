@@ -11,7 +11,7 @@ use http::Method;
 use serde_json::Value;
 
 /// Removes a node, and reports the progress of its drain on stderr.
-pub async fn remove(client: &AdminClient, env: &Env, id: u64, force: bool) -> anyhow::Result<Value> {
+pub(crate) async fn remove(client: &AdminClient, env: &Env, id: u64, force: bool) -> anyhow::Result<Value> {
     let path = format!("{}/remove?{}", paths::admin_node(id), RemoveQuery { force });
     loop {
         let body = client.call(Method::POST, &path, Bytes::new()).await?;
@@ -26,6 +26,6 @@ pub async fn remove(client: &AdminClient, env: &Env, id: u64, force: bool) -> an
     }
 }
 
-pub async fn readmit(client: &AdminClient, id: u64) -> anyhow::Result<Value> {
+pub(crate) async fn readmit(client: &AdminClient, id: u64) -> anyhow::Result<Value> {
     client.call(Method::POST, &format!("{}/readmit", paths::admin_node(id)), Bytes::new()).await
 }

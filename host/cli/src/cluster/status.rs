@@ -27,7 +27,7 @@ const NODE_COLUMNS: [&str; 12] = [
 const SUBSCRIPTION_COLUMNS: [&str; 9] =
     ["ROOT", "ID", "TYPE", "TO", "STATUS", "FAILURES", "RETRY AFTER", "BACKLOG", "LAST ERROR"];
 
-pub async fn cluster(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
+pub(crate) async fn cluster(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     let body = client.get("/admin/cluster").await?;
     if as_json {
         print_json(&body);
@@ -130,7 +130,7 @@ fn members(ids: &[u64], problems: &[ClusterProblem]) -> String {
     if missing.is_empty() { cell(ids) } else { format!("{} (unreachable: {})", cell(ids), cell(missing)) }
 }
 
-pub async fn nodes(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
+pub(crate) async fn nodes(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     let body = client.get("/admin/nodes").await?;
     if as_json {
         print_json(&body);
@@ -159,7 +159,7 @@ pub async fn nodes(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub async fn subscriptions(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
+pub(crate) async fn subscriptions(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     let body = client.get("/admin/subscriptions").await?;
     if as_json {
         print_json(&body);

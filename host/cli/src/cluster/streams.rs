@@ -7,24 +7,29 @@ use headwater_node_admin_api::streams::Stream;
 use headwater_node_admin_api::transfers::{StreamQuery, TransferRequest};
 use serde_json::{Value, json};
 
-pub async fn get(client: &AdminClient, name: &str) -> anyhow::Result<Value> {
+pub(crate) async fn get(client: &AdminClient, name: &str) -> anyhow::Result<Value> {
     client.get(&paths::admin_stream(name)).await
 }
 
-pub async fn accept_loss(client: &AdminClient, name: &str) -> anyhow::Result<Value> {
+pub(crate) async fn accept_loss(client: &AdminClient, name: &str) -> anyhow::Result<Value> {
     client.post(&format!("{}/accept-loss", paths::admin_stream(name)), &json!({})).await
 }
 
-pub async fn transfer(client: &AdminClient, name: &str, to: u64, force: bool) -> anyhow::Result<Value> {
+pub(crate) async fn transfer(
+    client: &AdminClient,
+    name: &str,
+    to: u64,
+    force: bool,
+) -> anyhow::Result<Value> {
     client.submit("/admin/transfer", &TransferRequest { stream: paths::stream(name), to, force }).await
 }
 
-pub async fn cancel_transfer(client: &AdminClient, name: &str) -> anyhow::Result<Value> {
+pub(crate) async fn cancel_transfer(client: &AdminClient, name: &str) -> anyhow::Result<Value> {
     client.delete(&format!("/admin/transfer?{}", StreamQuery { stream: paths::stream(name) })).await
 }
 
 /// Sets the given limits and returns the stream. Unset limits keep their value unless `clear_others` is true.
-pub async fn retain(
+pub(crate) async fn retain(
     client: &AdminClient,
     name: &str,
     mut limits: RetentionRequest,
@@ -49,6 +54,6 @@ pub async fn retain(
     Ok(changed)
 }
 
-pub async fn trim(client: &AdminClient, name: &str, request: &TrimRequest) -> anyhow::Result<Value> {
+pub(crate) async fn trim(client: &AdminClient, name: &str, request: &TrimRequest) -> anyhow::Result<Value> {
     client.submit(&format!("{}/trim", paths::admin_stream(name)), request).await
 }

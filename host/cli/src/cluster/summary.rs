@@ -14,7 +14,7 @@ use serde_json::Value;
 use std::time::Duration;
 
 /// Prints a response as JSON, or as `describe` words it.
-pub fn print<T: DeserializeOwned>(
+pub(crate) fn print<T: DeserializeOwned>(
     body: &Value,
     as_json: bool,
     describe: fn(&T) -> String,
@@ -26,7 +26,7 @@ pub fn print<T: DeserializeOwned>(
     Ok(())
 }
 
-pub fn stream(stream: &Stream) -> String {
+pub(crate) fn stream(stream: &Stream) -> String {
     let name = paths::display(&stream.name);
     let transfer = stream.transfer.as_ref().map(|transfer| {
         let cause = transfer.held.clone().flatten().map(|cause| format!(", blocked: {cause}"));
@@ -53,7 +53,7 @@ pub fn stream(stream: &Stream) -> String {
 }
 
 /// Where a stream is, or where it is going.
-pub fn location(stream: &Stream) -> String {
+pub(crate) fn location(stream: &Stream) -> String {
     let name = paths::display(&stream.name);
     match (&stream.transfer, stream.owner) {
         (Some(it), _) => format!("{name} is being transferred from node {} to node {}", it.source, it.target),
@@ -62,7 +62,7 @@ pub fn location(stream: &Stream) -> String {
     }
 }
 
-pub fn node(node: &Node) -> String {
+pub(crate) fn node(node: &Node) -> String {
     let labels = Vec::from_iter(node.labels.iter().map(|(key, value)| format!("{key}={value}")));
     fields([
         ("node", Some(format!("{} ({})", node.id, cell(&node.state)))),

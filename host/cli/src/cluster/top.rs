@@ -13,7 +13,7 @@ const FIGURES: [&str; 4] = ["APPENDS/S", "BYTES/S", "READERS", "FORWARDED"];
 
 /// Arguments of `headwater top`.
 #[derive(clap::Args, Clone, Debug)]
-pub struct TopArgs {
+pub(crate) struct TopArgs {
     /// Count only the streams whose names start with this.
     #[arg(value_parser = crate::address::stream_path)]
     prefix: Option<String>,
@@ -27,7 +27,7 @@ pub struct TopArgs {
     admin: AdminFlags,
 }
 
-pub async fn run(args: TopArgs, env: &Env) -> anyhow::Result<()> {
+pub(crate) async fn run(args: TopArgs, env: &Env) -> anyhow::Result<()> {
     let client = args.admin.client(env.clone())?;
     let as_json = args.admin.json;
     let limit = args.limit.map_or(if as_json { MAX_LIMIT } else { DEFAULT_ROWS }, |limit| limit as usize);

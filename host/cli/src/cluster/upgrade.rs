@@ -15,7 +15,7 @@ use std::time::Duration;
 const FINALIZE_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Args, Clone, Debug)]
-pub struct UpgradeArgs {
+pub(crate) struct UpgradeArgs {
     #[command(subcommand)]
     command: UpgradeCommand,
     #[command(flatten)]
@@ -33,7 +33,7 @@ enum UpgradeCommand {
     Finalize,
 }
 
-pub async fn run(UpgradeArgs { command, admin }: UpgradeArgs, env: Env) -> anyhow::Result<Exit> {
+pub(crate) async fn run(UpgradeArgs { command, admin }: UpgradeArgs, env: Env) -> anyhow::Result<Exit> {
     let client = admin.client(env)?;
     let body = match command {
         UpgradeCommand::Status => client.get("/admin/upgrade").await?,

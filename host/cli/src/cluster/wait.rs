@@ -10,12 +10,17 @@ use headwater_node_env::Env;
 use serde_json::Value;
 use std::time::Duration;
 
-pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a transfer may stay blocked, in case the cause is transient. WAL recovery has no limit.
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Waits for a transfer and returns the stream. Fails if it stays blocked or ends on another node.
-pub async fn for_transfer(client: &AdminClient, env: &Env, name: &str, to: u64) -> anyhow::Result<Value> {
+pub(crate) async fn for_transfer(
+    client: &AdminClient,
+    env: &Env,
+    name: &str,
+    to: u64,
+) -> anyhow::Result<Value> {
     let mut last_reason = None;
     let mut since = env.clock.monotonic();
     loop {
@@ -54,7 +59,7 @@ fn delay_reason(name: &str, transfer: PendingTransfer, recovering_session: Optio
 }
 
 /// Waits until a node has no streams and returns it. Fails if the drain is blocked and makes no progress.
-pub async fn for_drain(client: &AdminClient, env: &Env, id: u64) -> anyhow::Result<Value> {
+pub(crate) async fn for_drain(client: &AdminClient, env: &Env, id: u64) -> anyhow::Result<Value> {
     let mut last = None;
     let mut since = env.clock.monotonic();
     loop {
@@ -85,7 +90,7 @@ fn is_blocked(drain: &Drain) -> bool {
     drain.cannot_move.iter().map(|blocked| blocked.streams).sum::<u64>() > drain.recovering
 }
 
-pub fn summary(drain: &Drain) -> String {
+pub(crate) fn summary(drain: &Drain) -> String {
     let blocked: String = drain
         .cannot_move
         .iter()

@@ -12,7 +12,7 @@ const EXAMPLES: &str = "Examples:
 /// Arguments of `headwater copy`.
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
-pub struct CopyArgs {
+pub(crate) struct CopyArgs {
     /// URL of a stream, or of a prefix if it ends with `/`. A prefix needs --names unless the server is Headwater.
     #[arg(value_parser = Location::parse)]
     pub(super) from: Location,

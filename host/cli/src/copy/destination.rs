@@ -14,11 +14,12 @@ use bytes::{Buf, Bytes};
 use headwater_client::{AppendOptions, CloseReason, CreateOptions, Error, ErrorKind, Metadata, Stream};
 use std::time::Duration;
 
-pub const REMEDY: &str = "choose another TO, or delete the destination stream if you do not need its data";
+pub(crate) const REMEDY: &str =
+    "choose another TO, or delete the destination stream if you do not need its data";
 /// How long a conflicting append may take to become readable.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub struct Destination {
+pub(crate) struct Destination {
     stream: Stream,
     format: Format,
     reader: Reader,
@@ -32,7 +33,7 @@ pub struct Destination {
 }
 
 impl Destination {
-    pub fn new(stream: Stream, source: &Metadata) -> Destination {
+    pub(crate) fn new(stream: Stream, source: &Metadata) -> Destination {
         let format = Format::of(&source.content_type);
         Destination {
             reader: Reader::new(Side::Destination, stream.clone(), format),
@@ -46,7 +47,7 @@ impl Destination {
     }
 
     /// Makes the stream continue with `records`.
-    pub async fn write(&mut self, run: &Run, mut records: Bytes) -> Result<()> {
+    pub(crate) async fn write(&mut self, run: &Run, mut records: Bytes) -> Result<()> {
         while !records.is_empty() {
             let length = self.write_some(run, &records).await?;
             self.position += self.format.count(&records[..length]);
@@ -120,7 +121,7 @@ impl Destination {
     }
 
     /// Reads on, unless there are records left to compare.
-    pub async fn look_ahead(&mut self, run: &Run) -> Result<()> {
+    pub(crate) async fn look_ahead(&mut self, run: &Run) -> Result<()> {
         if self.unmatched.is_empty() {
             self.unmatched = self.reader.next(run).await?;
         }
@@ -128,20 +129,20 @@ impl Destination {
     }
 
     /// The offset up to which the stream was read or written.
-    pub fn offset(&self) -> &str {
+    pub(crate) fn offset(&self) -> &str {
         self.reader.offset()
     }
 
-    pub fn has_unmatched(&self) -> bool {
+    pub(crate) fn has_unmatched(&self) -> bool {
         !self.unmatched.is_empty()
     }
 
-    pub fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.reader.is_closed()
     }
 
     /// Closes the stream unless it is closed, and returns the reason that it has.
-    pub async fn close(&self, reason: Option<CloseReason>) -> Result<Option<CloseReason>> {
+    pub(crate) async fn close(&self, reason: Option<CloseReason>) -> Result<Option<CloseReason>> {
         if self.is_closed() {
             return Ok(self.reader.close_reason());
         }
@@ -156,7 +157,7 @@ impl Destination {
     }
 
     /// The error for a stream that goes on, or is closed, where its source ends.
-    pub fn surplus(&self) -> anyhow::Error {
+    pub(crate) fn surplus(&self) -> anyhow::Error {
         if !self.has_unmatched() {
             return anyhow!("the destination is closed, but the source is open; {REMEDY}");
         }
@@ -181,7 +182,7 @@ fn failure(error: Error) -> anyhow::Error {
 }
 
 /// Creates the stream with the settings of `source`, unless it exists.
-pub async fn head_or_create(stream: &Stream, source: &Metadata) -> Result<Metadata> {
+pub(crate) async fn head_or_create(stream: &Stream, source: &Metadata) -> Result<Metadata> {
     match Side::Destination.head(stream).await {
         Err(error) if error.cause.kind() == ErrorKind::NotFound => {}
         found => return Ok(found?),

@@ -5,7 +5,7 @@
 
 use serde_json::{Number, Value};
 
-pub fn same_message(source: &[u8], copy: &[u8]) -> bool {
+pub(crate) fn same_message(source: &[u8], copy: &[u8]) -> bool {
     source == copy || parse(source).zip(parse(copy)).is_some_and(|(source, copy)| same_value(&source, &copy))
 }
 

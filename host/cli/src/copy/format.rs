@@ -14,17 +14,17 @@ use serde_json::value::RawValue;
 const END: u8 = 0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub(crate) enum Format {
     Bytes,
     Json,
 }
 
 impl Format {
-    pub fn of(content_type: &str) -> Format {
+    pub(crate) fn of(content_type: &str) -> Format {
         if is_json(content_type) { Format::Json } else { Format::Bytes }
     }
 
-    pub fn count(self, records: &[u8]) -> u64 {
+    pub(crate) fn count(self, records: &[u8]) -> u64 {
         match self {
             Format::Bytes => records.len() as u64,
             Format::Json => messages(records).count() as u64,
@@ -32,12 +32,12 @@ impl Format {
     }
 
     /// Names a record for the user, counting from 1.
-    pub fn describe(self, index: u64) -> String {
+    pub(crate) fn describe(self, index: u64) -> String {
         format!("{} {}", if self == Format::Json { "message" } else { "byte" }, index + 1)
     }
 
     /// The length of the first records that fit in `limit` bytes, but at least of one.
-    pub fn fit(self, records: &[u8], limit: usize) -> usize {
+    pub(crate) fn fit(self, records: &[u8], limit: usize) -> usize {
         let limit = limit.max(1).min(records.len());
         if self == Format::Bytes {
             return limit;
@@ -47,7 +47,7 @@ impl Format {
     }
 
     /// The body that appends these records.
-    pub fn body(self, records: &Bytes) -> Bytes {
+    pub(crate) fn body(self, records: &Bytes) -> Bytes {
         if self == Format::Bytes {
             return records.clone();
         }
@@ -65,7 +65,7 @@ impl Format {
     }
 
     /// Compares until either side ends. Returns the length used of each, or the index of a record that differs.
-    pub fn compare(self, source: &[u8], copy: &[u8]) -> Result<(usize, usize), u64> {
+    pub(crate) fn compare(self, source: &[u8], copy: &[u8]) -> Result<(usize, usize), u64> {
         let common = source.len().min(copy.len());
         if source[..common] == copy[..common] {
             return Ok((common, common));
@@ -89,7 +89,7 @@ fn messages(records: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// Turns the body of a read into records as it arrives.
-pub struct Decoder {
+pub(crate) struct Decoder {
     format: Format,
     is_in_array: bool,
     boundaries: Boundaries,
@@ -98,12 +98,12 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    pub fn new(format: Format) -> Decoder {
+    pub(crate) fn new(format: Format) -> Decoder {
         Decoder { format, is_in_array: false, boundaries: Boundaries::default(), partial: Vec::new() }
     }
 
     /// Returns the records that `piece` completes.
-    pub fn push(&mut self, piece: &Bytes) -> Result<Bytes> {
+    pub(crate) fn push(&mut self, piece: &Bytes) -> Result<Bytes> {
         if self.format == Format::Bytes {
             return Ok(piece.clone());
         }
@@ -127,7 +127,7 @@ impl Decoder {
     }
 
     /// Returns the records that the end of the body completes.
-    pub fn finish(&self) -> Result<Bytes> {
+    pub(crate) fn finish(&self) -> Result<Bytes> {
         let mut records = Vec::new();
         if self.is_in_array {
             let last = self.partial.trim_ascii().strip_suffix(b"]").context("the JSON array has no end")?;

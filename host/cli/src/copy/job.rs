@@ -12,7 +12,7 @@ use headwater_client::Expiry;
 use headwater_node_metadata::has_dot_segment;
 use std::time::Duration;
 
-pub struct Job {
+pub(crate) struct Job {
     pub source_path: String,
     destination_path: String,
     spelling: Spelling,
@@ -26,7 +26,7 @@ pub struct Job {
 }
 
 /// Headwater takes equivalent spellings of a name for one stream, and other servers may not.
-pub enum Spelling {
+pub(crate) enum Spelling {
     Unique,
     /// A listing does not tell whether the application uses the escaped path or this one.
     Ambiguous {
@@ -45,7 +45,7 @@ struct LastRead {
 }
 
 impl Job {
-    pub fn new(source_path: String, destination_path: String, spelling: Spelling) -> Job {
+    pub(crate) fn new(source_path: String, destination_path: String, spelling: Spelling) -> Job {
         Job {
             source_path,
             destination_path,
@@ -59,7 +59,7 @@ impl Job {
     }
 
     /// Copies what the source holds now. With `is_check`, also makes sure that what was copied earlier still holds.
-    pub async fn catch_up(&mut self, run: &Run, is_check: bool) -> Result<State> {
+    pub(crate) async fn catch_up(&mut self, run: &Run, is_check: bool) -> Result<State> {
         let state = self.reconcile(run, is_check).await?;
         if let Some(twin) = &mut self.twin {
             twin.reconcile(run, is_check).await?;
@@ -68,13 +68,13 @@ impl Job {
     }
 
     /// Whether the copy has used up half of its TTL.
-    pub fn needs_renewal(&self, now: Duration) -> bool {
+    pub(crate) fn needs_renewal(&self, now: Duration) -> bool {
         let (Some(transfer), Some(read)) = (&self.transfer, &self.last_read) else { return false };
         transfer.copy_ttl.is_some_and(|ttl| now - read.started >= ttl / 2)
     }
 
     /// Frees the memory that a renewal does not need.
-    pub fn finish(&mut self) {
+    pub(crate) fn finish(&mut self) {
         self.transfer.take_if(|transfer| transfer.copy_ttl.is_none());
     }
 

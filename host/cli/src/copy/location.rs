@@ -8,7 +8,7 @@ use headwater_node_metadata::{canonical_name, has_dot_segment};
 
 /// A stream, or a prefix of streams, on a server.
 #[derive(Clone, Debug)]
-pub struct Location {
+pub(crate) struct Location {
     pub server: String,
     /// As given, because other servers than Headwater may tell equivalent spellings apart.
     pub path: String,
@@ -17,7 +17,7 @@ pub struct Location {
 }
 
 impl Location {
-    pub fn parse(text: &str) -> Result<Location> {
+    pub(crate) fn parse(text: &str) -> Result<Location> {
         let (server, path) = split_url(text).context("expected a URL, such as http://HOST:PORT/PATH")?;
         ensure!(!text.contains(['?', '#']), "it must not have a query or fragment");
         ensure!(!server.contains('@'), "pass a token with --from-token-file or --to-token-file instead");
@@ -32,12 +32,12 @@ impl Location {
         Ok(Location { server, path, address: (host.to_owned(), url.port_or_known_default()) })
     }
 
-    pub fn is_prefix(&self) -> bool {
+    pub(crate) fn is_prefix(&self) -> bool {
         self.path.ends_with('/')
     }
 
     /// Whether `other` is this stream, or lies within this prefix.
-    pub fn contains(&self, other: &Location) -> bool {
+    pub(crate) fn contains(&self, other: &Location) -> bool {
         let outer = canonical_name(&self.path);
         let inner = canonical_name(&other.path);
         self.address == other.address && (inner == outer || (self.is_prefix() && inner.starts_with(&*outer)))

@@ -19,7 +19,7 @@ mod settings;
 mod side;
 mod transfer;
 
-pub use args::CopyArgs;
+pub(crate) use args::CopyArgs;
 
 use crate::output::out;
 use crate::paths;
@@ -52,7 +52,7 @@ struct Run {
 }
 
 /// Runs the command.
-pub async fn run(args: CopyArgs, env: Env) -> Result<Exit> {
+pub(crate) async fn run(args: CopyArgs, env: Env) -> Result<Exit> {
     let selection = Selection::new(&args, &env)?;
     let retry_timeout = if args.follow { FOLLOW_RETRY_TIMEOUT } else { RETRY_TIMEOUT };
     let run = Run {

@@ -10,7 +10,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 /// What the last visit to a stream found.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum State {
+pub(crate) enum State {
     Open,
     Closed,
     /// Deleted or expired, with no copy that would outlive it for good.
@@ -19,7 +19,7 @@ pub enum State {
 }
 
 #[derive(Default)]
-pub struct Progress {
+pub(crate) struct Progress {
     pub streams: Cell<u64>,
     open: Cell<u64>,
     closed: Cell<u64>,
@@ -36,7 +36,7 @@ pub struct Progress {
 
 impl Progress {
     /// The number of streams in this state.
-    pub fn count(&self, state: State) -> &Cell<u64> {
+    pub(crate) fn count(&self, state: State) -> &Cell<u64> {
         match state {
             State::Open => &self.open,
             State::Closed => &self.closed,
@@ -45,14 +45,14 @@ impl Progress {
         }
     }
 
-    pub fn add_matched(&self, bytes: u64) {
+    pub(crate) fn add_matched(&self, bytes: u64) {
         // The check compares data that is already counted.
         if self.unchecked.get() == 0 {
             self.matched_bytes.update(|count| count + bytes);
         }
     }
 
-    pub async fn print(&self, env: &Env) -> Infallible {
+    pub(crate) async fn print(&self, env: &Env) -> Infallible {
         loop {
             env.clock.sleep(INTERVAL).await;
             if self.unchecked.get() > 0 {
@@ -70,7 +70,7 @@ impl Progress {
         }
     }
 
-    pub fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         format!("copied {} of {}{}", self.complete(), self.total(), self.details())
     }
 

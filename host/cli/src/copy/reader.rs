@@ -10,9 +10,9 @@ use headwater_client::internal::Download;
 use headwater_client::{CloseReason, ErrorKind, START, Stream};
 
 /// The usual size of a batch. A JSON message is never split, so it can make one larger.
-pub const BATCH_BYTES: usize = 2 << 20;
+pub(crate) const BATCH_BYTES: usize = 2 << 20;
 
-pub struct Reader {
+pub(crate) struct Reader {
     side: Side,
     stream: Stream,
     format: Format,
@@ -26,7 +26,7 @@ pub struct Reader {
 }
 
 impl Reader {
-    pub fn new(side: Side, stream: Stream, format: Format) -> Reader {
+    pub(crate) fn new(side: Side, stream: Stream, format: Format) -> Reader {
         let offset = START.to_owned();
         let replay = Replay::at(START);
         Reader {
@@ -43,7 +43,7 @@ impl Reader {
     }
 
     /// Returns the next records. There are none only if a request made during this call found none.
-    pub async fn next(&mut self, run: &Run) -> Result<Bytes> {
+    pub(crate) async fn next(&mut self, run: &Run) -> Result<Bytes> {
         let side = self.side;
         let mut records = Vec::new();
         let mut retry = Retry::new(&run.env);
@@ -122,28 +122,28 @@ impl Reader {
     }
 
     /// Continues at another offset. The reader must be caught up.
-    pub fn skip_to(&mut self, offset: String) {
+    pub(crate) fn skip_to(&mut self, offset: String) {
         self.replay = Replay::at(&offset);
         self.offset = offset;
     }
 
     /// The end of the stream, if the reader is caught up.
-    pub fn offset(&self) -> &str {
+    pub(crate) fn offset(&self) -> &str {
         &self.offset
     }
 
     /// Whether the last records ended the stream as it was then.
-    pub fn is_caught_up(&self) -> bool {
+    pub(crate) fn is_caught_up(&self) -> bool {
         self.is_caught_up
     }
 
     /// Whether the reader has reached the end of a closed stream.
-    pub fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.is_closed
     }
 
     /// Why the stream was closed, once the reader has reached its end.
-    pub fn close_reason(&self) -> Option<CloseReason> {
+    pub(crate) fn close_reason(&self) -> Option<CloseReason> {
         self.close_reason.clone()
     }
 }

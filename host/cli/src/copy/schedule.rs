@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Round {
+pub(crate) enum Round {
     /// Copies new data. It does not read closed streams, because that would keep them from expiring.
     Poll,
     /// Checks both sides when no named stream is open. Following goes on if it finds one, so it retries no failure.
@@ -25,7 +25,7 @@ pub enum Round {
 }
 
 #[derive(Default)]
-pub struct Schedule {
+pub(crate) struct Schedule {
     entries: BTreeMap<String, Box<Entry>>,
 }
 
@@ -37,7 +37,7 @@ struct Entry {
 
 impl Schedule {
     /// A name that returns keeps its job, which knows about the earlier copy.
-    pub fn add(&mut self, run: &Run, jobs: impl Iterator<Item = Job>) {
+    pub(crate) fn add(&mut self, run: &Run, jobs: impl Iterator<Item = Job>) {
         for job in jobs {
             let entry = self.entries.entry(job.source_path.clone());
             entry.or_insert_with(|| Box::new(Entry { job, state: None })).set_state(run, None);
@@ -45,7 +45,7 @@ impl Schedule {
         run.progress.streams.set(self.entries.len() as u64);
     }
 
-    pub async fn visit(
+    pub(crate) async fn visit(
         &mut self,
         run: &Run,
         args: &CopyArgs,
@@ -73,11 +73,11 @@ impl Schedule {
         Ok(())
     }
 
-    pub fn failed_paths(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn failed_paths(&self) -> impl Iterator<Item = &String> {
         self.entries.iter().filter(|(_, entry)| entry.state == Some(State::Failed)).map(|(path, _)| path)
     }
 
-    pub fn is_every_source_missing(&self) -> bool {
+    pub(crate) fn is_every_source_missing(&self) -> bool {
         self.entries.values().all(|entry| entry.state == Some(State::Gone) && !entry.job.has_found_source)
     }
 }

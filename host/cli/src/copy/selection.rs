@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const OPTIONAL_ESCAPES: [(&str, &str); 4] = [("%5B", "["), ("%5D", "]"), ("%5E", "^"), ("%7C", "|")];
 
 /// Names are relative to `from` and `to`, so that of a single stream is empty.
-pub struct Selection {
+pub(crate) struct Selection {
     from: String,
     to: String,
     /// The names that have no job yet. `None` if the source lists them.
@@ -28,7 +28,7 @@ pub struct Selection {
 }
 
 impl Selection {
-    pub fn new(args: &CopyArgs, env: &Env) -> Result<Selection> {
+    pub(crate) fn new(args: &CopyArgs, env: &Env) -> Result<Selection> {
         check(args).map_err(|cause| ConfigError(format!("cannot copy: {cause}")))?;
         let mut from = args.from.path.clone();
         let given = if let Some(file) = &args.names {
@@ -50,13 +50,17 @@ impl Selection {
     }
 
     /// Whether a later call of [`Selection::take_new`] may find more streams.
-    pub fn can_grow(&self) -> bool {
+    pub(crate) fn can_grow(&self) -> bool {
         self.given.is_none()
     }
 
     /// Returns a job for each stream that has appeared. The last call fails if there never was one, because a
     /// mistyped prefix must not pass for a complete copy.
-    pub async fn take_new(&mut self, source: &Client, is_last: bool) -> Result<impl Iterator<Item = Job>> {
+    pub(crate) async fn take_new(
+        &mut self,
+        source: &Client,
+        is_last: bool,
+    ) -> Result<impl Iterator<Item = Job>> {
         let names = match self.given.as_mut().map(std::mem::take) {
             Some(names) => names,
             None => self.list_new(source, is_last).await?,
@@ -75,7 +79,7 @@ impl Selection {
     }
 
     /// Whether the latest listing has this stream. `None` if the names are given.
-    pub fn is_listed(&self, source_path: &str) -> Option<bool> {
+    pub(crate) fn is_listed(&self, source_path: &str) -> Option<bool> {
         self.can_grow().then(|| self.listed.contains(&source_path[self.from.len()..]))
     }
 

@@ -16,14 +16,14 @@ const CLOCK_SKEW_MS: u64 = 10_000;
 const DEFAULTS_HINT: &str =
     "if a default caused this, finalize the destination's upgrade or lift the default";
 
-pub struct Settings {
+pub(crate) struct Settings {
     pub source: Metadata,
     pub copy: Metadata,
 }
 
 impl Settings {
     /// Fails if the destination cannot be a copy. `earlier` is the source's expiry when it was last copied.
-    pub fn check(&self, earlier: Option<&Expiry>, is_resumed: bool) -> Result<()> {
+    pub(crate) fn check(&self, earlier: Option<&Expiry>, is_resumed: bool) -> Result<()> {
         let Settings { source, copy } = self;
         ensure!(
             same_type(&copy.content_type, &source.content_type),
@@ -59,7 +59,7 @@ impl Settings {
     }
 
     /// What the copy has in place of the source's settings. These lose no data, so they are not errors.
-    pub fn differences(&self) -> Vec<String> {
+    pub(crate) fn differences(&self) -> Vec<String> {
         let Settings { source, copy } = self;
         let mut differences = Vec::new();
         let mut add = |kept, wanted| differences.push(format!("has {kept}, but its source has {wanted}"));
@@ -79,18 +79,18 @@ impl Settings {
     }
 
     /// Whether both servers trim the stream by the same limits, each in its own time.
-    pub fn shares_retention(&self) -> bool {
+    pub(crate) fn shares_retention(&self) -> bool {
         self.copy.retention == self.source.retention && self.source.retention != Retention::default()
     }
 }
 
 /// Recognizes the server by the form of its offsets, which no proxy changes.
-pub fn is_headwater(stream: &Metadata) -> bool {
+pub(crate) fn is_headwater(stream: &Metadata) -> bool {
     matches!(offset::parse(&stream.next_offset), Ok(Offset::Token(_)))
 }
 
 /// Whether a stream can have expired, if it was last read at most `idle` ago.
-pub fn may_have_expired(expiry: &Expiry, idle: Duration, now_ms: u64) -> bool {
+pub(crate) fn may_have_expired(expiry: &Expiry, idle: Duration, now_ms: u64) -> bool {
     match expiry {
         Expiry::Ttl(seconds) => idle.as_secs() >= *seconds,
         Expiry::At(at) => time::parse(at).is_none_or(|at| at <= now_ms + CLOCK_SKEW_MS),

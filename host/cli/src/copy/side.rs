@@ -11,20 +11,20 @@ use std::fmt;
 use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Side {
+pub(crate) enum Side {
     Source,
     Destination,
 }
 
 /// A request that failed.
 #[derive(Debug)]
-pub struct Failure {
+pub(crate) struct Failure {
     pub side: Side,
     pub cause: Error,
 }
 
 impl Side {
-    pub fn connect(self, args: &CopyArgs, env: &Env, retry_timeout: Duration) -> Result<Client> {
+    pub(crate) fn connect(self, args: &CopyArgs, env: &Env, retry_timeout: Duration) -> Result<Client> {
         let (location, token_file, ca_file) = match self {
             Side::Source => (&args.from, &args.from_token_file, &args.from_ca_file),
             Side::Destination => (&args.to, &args.to_token_file, &args.to_ca_file),
@@ -42,7 +42,7 @@ impl Side {
         Ok(builder.build()?)
     }
 
-    pub async fn head(self, stream: &Stream) -> Result<Metadata, Failure> {
+    pub(crate) async fn head(self, stream: &Stream) -> Result<Metadata, Failure> {
         let cause = match stream.head().await {
             Ok(metadata) => return Ok(metadata),
             // The response to `HEAD` has no body. That to a read says why, for example what is wrong with the name.
@@ -55,7 +55,7 @@ impl Side {
         Err(Failure { side: self, cause })
     }
 
-    pub fn failure(self, cause: Error) -> anyhow::Error {
+    pub(crate) fn failure(self, cause: Error) -> anyhow::Error {
         Failure { side: self, cause }.into()
     }
 
@@ -85,7 +85,7 @@ impl fmt::Display for Side {
 
 impl Failure {
     /// Whether trying the other streams would only repeat this failure.
-    pub fn affects_all_streams(&self) -> bool {
+    pub(crate) fn affects_all_streams(&self) -> bool {
         match self.cause.kind() {
             ErrorKind::Unreachable | ErrorKind::UntrustedCertificate | ErrorKind::Tls => true,
             ErrorKind::Unauthorized => true,
@@ -95,17 +95,17 @@ impl Failure {
     }
 
     /// Whether the stream was deleted, has expired or never existed.
-    pub fn is_gone(&self) -> bool {
+    pub(crate) fn is_gone(&self) -> bool {
         matches!(self.cause.kind(), ErrorKind::NotFound | ErrorKind::Gone)
             && self.cause.earliest_offset().is_none()
     }
 
-    pub fn is_source_gone(&self) -> bool {
+    pub(crate) fn is_source_gone(&self) -> bool {
         self.side == Side::Source && self.is_gone()
     }
 
     /// Whether starting over may help. Headwater responds 400 to an offset of an earlier stream with the same name.
-    pub fn may_be_stale(&self) -> bool {
+    pub(crate) fn may_be_stale(&self) -> bool {
         (self.side == Side::Destination && self.is_gone()) || self.cause.status() == Some(400)
     }
 }

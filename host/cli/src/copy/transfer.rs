@@ -11,7 +11,7 @@ use anyhow::{Result, bail};
 use headwater_client::{CloseReason, Expiry, Metadata, Stream};
 use std::time::Duration;
 
-pub struct Transfer {
+pub(crate) struct Transfer {
     source: Reader,
     destination: Destination,
     /// Where the source began when it was first read, if it had been trimmed.
@@ -25,7 +25,7 @@ pub struct Transfer {
 
 impl Transfer {
     /// Starts at the beginning of both streams.
-    pub fn new(source: Stream, destination: Stream, settings: &Settings) -> Transfer {
+    pub(crate) fn new(source: Stream, destination: Stream, settings: &Settings) -> Transfer {
         Transfer {
             source: Reader::new(Side::Source, source, Format::of(&settings.source.content_type)),
             destination: Destination::new(destination, &settings.source),
@@ -44,19 +44,19 @@ impl Transfer {
     ///
     /// Only Headwater rejects the offsets of an earlier stream with the same name. After a trim, the offsets are
     /// all that aligns the two sides.
-    pub fn can_resume(&self, Settings { source, copy }: &Settings) -> bool {
+    pub(crate) fn can_resume(&self, Settings { source, copy }: &Settings) -> bool {
         is_headwater(source)
             && (is_headwater(copy) || self.was_trimmed(source))
             && copy.next_offset.as_str() >= self.destination.offset()
     }
 
     /// Whether the source has lost its start since the transfer began.
-    pub fn was_trimmed(&self, source: &Metadata) -> bool {
+    pub(crate) fn was_trimmed(&self, source: &Metadata) -> bool {
         source.earliest_offset != self.earliest_offset
     }
 
     /// With `checks_end`, also makes sure that the destination has nothing beyond the source's data.
-    pub async fn copy(&mut self, run: &Run, checks_end: bool) -> Result<State> {
+    pub(crate) async fn copy(&mut self, run: &Run, checks_end: bool) -> Result<State> {
         // Reading restarts a TTL. The source was just read, so its copy must not expire first.
         let checks_end = checks_end || self.copy_ttl.is_some();
         loop {

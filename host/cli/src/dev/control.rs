@@ -26,7 +26,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 type Response = Result<String, String>;
 
 #[derive(Subcommand, Clone, Copy, Debug, Serialize, Deserialize)]
-pub enum NodeCommand {
+pub(crate) enum NodeCommand {
     /// Kill a node of the running development cluster, as in a crash.
     Kill {
         /// Node id.
@@ -49,7 +49,7 @@ impl fmt::Display for NodeCommand {
 }
 
 /// Sends a command to the `dev` that uses `dir`, and prints the outcome.
-pub async fn request(dir: &Path, command: NodeCommand) -> Result<Exit> {
+pub(crate) async fn request(dir: &Path, command: NodeCommand) -> Result<Exit> {
     let mut stream = UnixStream::connect(dir.join(SOCKET)).await.map_err(|error| {
         anyhow!(
             "cannot {command}: found no running cluster in {}: {error}. Start `headwater dev`, or pass its --dir",
@@ -65,7 +65,7 @@ pub async fn request(dir: &Path, command: NodeCommand) -> Result<Exit> {
 }
 
 /// Receives and executes the commands in `dev`.
-pub struct Control {
+pub(crate) struct Control {
     env: Env,
     path: PathBuf,
     listener: Option<UnixListener>,
@@ -74,7 +74,7 @@ pub struct Control {
 
 impl Control {
     /// Only reports a failure, because the cluster works without the socket.
-    pub async fn listen(env: &Env, dir: &Path) -> Control {
+    pub(crate) async fn listen(env: &Env, dir: &Path) -> Control {
         let path = dir.join(SOCKET);
         // A killed `dev` leaves its socket behind.
         if UnixStream::connect(&path).await.is_err() {
@@ -91,12 +91,12 @@ impl Control {
     }
 
     /// Whether a node was killed on request and has not been restarted.
-    pub fn expects_restart(&self) -> bool {
+    pub(crate) fn expects_restart(&self) -> bool {
         !self.killed.is_empty()
     }
 
     /// Waits for a connection. Cancel safe.
-    pub async fn accept(&self) -> UnixStream {
+    pub(crate) async fn accept(&self) -> UnixStream {
         let Some(listener) = &self.listener else { return std::future::pending().await };
         loop {
             match listener.accept().await {
@@ -107,7 +107,7 @@ impl Control {
     }
 
     /// Executes the connection's command.
-    pub async fn serve(&mut self, mut stream: UnixStream, cluster: &mut LocalCluster) {
+    pub(crate) async fn serve(&mut self, mut stream: UnixStream, cluster: &mut LocalCluster) {
         let received = self.env.timeout(REQUEST_TIMEOUT, receive::<NodeCommand>(&mut stream)).await;
         let Some(Ok(command)) = received else { return };
         let response: Response = self.execute(command, cluster).await.map_err(|error| format!("{error:#}"));

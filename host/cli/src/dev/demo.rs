@@ -19,11 +19,11 @@ const TENANTS: [(&str, u32, Duration); 3] = [
 ];
 
 /// The demo's streams, each with its mean time between appends.
-pub struct Demo(Vec<(Stream, Duration)>);
+pub(crate) struct Demo(Vec<(Stream, Duration)>);
 
 impl Demo {
     /// Labels the nodes that have no labels, and creates the streams that do not exist.
-    pub async fn prepare(env: &Env, nodes: &[LocalNode]) -> anyhow::Result<Demo> {
+    pub(crate) async fn prepare(env: &Env, nodes: &[LocalNode]) -> anyhow::Result<Demo> {
         let admin = nodes[0].admin_client(env)?;
         let registered: Vec<Node> = decode(&admin.get("/admin/nodes").await?)?;
         for node in registered.iter().filter(|node| node.labels.is_empty()) {
@@ -53,7 +53,7 @@ impl Demo {
     }
 
     /// Appends until the future is dropped.
-    pub async fn run(&self, env: &Env) {
+    pub(crate) async fn run(&self, env: &Env) {
         let writers = self.0.iter().map(async |(stream, interval)| {
             loop {
                 env.clock.sleep(*interval * (500 + env.entropy.u64() % 1000) as u32 / 1000).await;
@@ -64,7 +64,7 @@ impl Demo {
         join_all(writers).await;
     }
 
-    pub fn stream_count(&self) -> usize {
+    pub(crate) fn stream_count(&self) -> usize {
         self.0.len()
     }
 }

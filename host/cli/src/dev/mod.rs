@@ -3,7 +3,7 @@
 mod control;
 mod demo;
 mod temporary;
-pub mod tls;
+pub(crate) mod tls;
 
 use self::control::{Control, NodeCommand};
 use self::demo::Demo;
@@ -32,7 +32,7 @@ const DEMO_FAILED: &str =
 
 /// Arguments of `headwater dev`.
 #[derive(Args, Clone, Debug)]
-pub struct DevArgs {
+pub(crate) struct DevArgs {
     #[command(subcommand)]
     command: Option<NodeCommand>,
     /// Number of nodes.
@@ -80,7 +80,7 @@ pub struct DevArgs {
 }
 
 /// Runs the cluster until Ctrl-C, or until every node has exited.
-pub async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
+pub(crate) async fn run(args: DevArgs, env: Env) -> anyhow::Result<Exit> {
     if let Some(command) = args.command {
         return control::request(&args.dir, command).await;
     }

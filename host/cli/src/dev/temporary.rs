@@ -7,11 +7,11 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 /// A directory that this process created, and deletes when the value is dropped.
-pub struct TemporaryDir(PathBuf);
+pub(crate) struct TemporaryDir(PathBuf);
 
 impl TemporaryDir {
     /// Refuses an existing directory, so that only this run's data is ever deleted.
-    pub fn create(path: &Path) -> Result<TemporaryDir> {
+    pub(crate) fn create(path: &Path) -> Result<TemporaryDir> {
         let failed = format!("cannot create the temporary directory {}", path.display());
         match DirBuilder::new().mode(0o700).create(path) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {

@@ -18,7 +18,7 @@ const LIFETIME: Duration = DAY.saturating_mul(365);
 const RENEW_BEFORE: Duration = DAY.saturating_mul(30);
 
 /// The files that all nodes of a local cluster share.
-pub struct DevCertificates {
+pub(crate) struct DevCertificates {
     pub ca: PathBuf,
     cert: PathBuf,
     key: PathBuf,
@@ -26,7 +26,7 @@ pub struct DevCertificates {
 
 impl DevCertificates {
     /// Reuses the files in `dir`, or replaces them if they are unusable or expire soon.
-    pub fn prepare(env: &Env, dir: &Path) -> Result<DevCertificates> {
+    pub(crate) fn prepare(env: &Env, dir: &Path) -> Result<DevCertificates> {
         let files = DevCertificates {
             ca: dir.join("ca.pem"),
             cert: dir.join("node.pem"),
@@ -49,7 +49,7 @@ impl DevCertificates {
     }
 
     /// The `serve` flags that use these files on all listeners.
-    pub fn flags(&self) -> [(&'static str, &Path); 5] {
+    pub(crate) fn flags(&self) -> [(&'static str, &Path); 5] {
         [
             ("--tls-cert", self.cert.as_path()),
             ("--tls-key", self.key.as_path()),

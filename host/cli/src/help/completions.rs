@@ -7,13 +7,13 @@ use headwater_node_admin_api::Exit;
 
 /// Arguments of `headwater completions`.
 #[derive(Args)]
-pub struct CompletionsArgs {
+pub(crate) struct CompletionsArgs {
     /// The shell. For example, add `source <(headwater completions bash)` to ~/.bashrc.
     shell: Shell,
 }
 
 /// Prints the script.
-pub fn run(args: &CompletionsArgs, mut command: Command) -> Exit {
+pub(crate) fn run(args: &CompletionsArgs, mut command: Command) -> Exit {
     // Buffered, because the generator panics if a write fails.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut command, "headwater", &mut script);

@@ -1,9 +1,9 @@
 //! What clap cannot do alone: groups of commands, the summary that `serve -h` prints, and suggestions by meaning.
 
-pub mod completions;
+pub(crate) mod completions;
 #[cfg(test)]
 mod reference;
-pub mod version;
+pub(crate) mod version;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command};
@@ -12,7 +12,7 @@ use std::ffi::OsString;
 /// Each heading and its commands. A command that is missing here is missing from the help.
 type Groups = &'static [(&'static str, &'static [&'static str])];
 
-pub const GROUPS: Groups = &[
+pub(crate) const GROUPS: Groups = &[
     ("Run a server", &["dev", "serve"]),
     (
         "Use streams",
@@ -69,7 +69,7 @@ const SERVE_FOOTER: &str = "Flags can also be set as variables, such as HEADWATE
 const SYNONYMS: &[(&str, &str)] = &[("status", "cluster"), ("start", "serve")];
 
 /// Reduces the help of `serve` to the common case if the command line asks for it with `-h`.
-pub fn summarize_serve(cli: Command, arguments: &[OsString]) -> Command {
+pub(crate) fn summarize_serve(cli: Command, arguments: &[OsString]) -> Command {
     let is_serve = arguments.get(1).is_some_and(|command| command == "serve");
     if is_serve && arguments.iter().any(|argument| argument == "-h") {
         return cli.mut_subcommand("serve", with_summary);
@@ -96,7 +96,7 @@ fn summarize_flag(flag: Arg) -> Arg {
 }
 
 /// Replaces clap's suggestion if the unknown command or flag in `arguments` stands for one of our commands.
-pub fn suggest_synonym(mut error: clap::Error, arguments: &[OsString]) -> clap::Error {
+pub(crate) fn suggest_synonym(mut error: clap::Error, arguments: &[OsString]) -> clap::Error {
     if error.kind() == ErrorKind::UnknownArgument && is_read_with_follow(arguments) {
         let tip = "to follow a stream from its start, use 'headwater tail NAME --offset -1'";
         error.remove(ContextKind::SuggestedArg);
@@ -119,7 +119,7 @@ fn is_read_with_follow(arguments: &[OsString]) -> bool {
 }
 
 /// Replaces the lists of commands in the help of `cli`.
-pub fn grouped(cli: Command) -> Command {
+pub(crate) fn grouped(cli: Command) -> Command {
     with_groups(cli, GROUPS).mut_subcommand("policy", |policy| with_groups(policy, POLICY_GROUPS))
 }
 

@@ -10,18 +10,18 @@ use tokio::net::TcpSocket;
 /// On Linux a node can listen on a port that is bound here, because both sockets set `SO_REUSEADDR` and this one
 /// never listens. So clusters that start together cannot take each other's ports, nor that of a killed node.
 #[derive(Default)]
-pub struct FreePorts {
+pub(crate) struct FreePorts {
     sockets: Vec<TcpSocket>,
 }
 
 impl FreePorts {
     /// Reserves another port.
-    pub fn reserve(&mut self) -> Result<SocketAddr> {
+    pub(crate) fn reserve(&mut self) -> Result<SocketAddr> {
         self.bind().context("cannot find a free port on 127.0.0.1")
     }
 
     /// Call before the nodes start. Other systems would not let them listen on a reserved port.
-    pub fn share(&mut self) {
+    pub(crate) fn share(&mut self) {
         if !cfg!(target_os = "linux") {
             self.sockets.clear();
         }

@@ -23,7 +23,7 @@ use tokio::process::{Child, ChildStdin, Command};
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The ID and listen addresses of a node.
-pub struct LocalNode {
+pub(crate) struct LocalNode {
     pub id: u16,
     pub client: SocketAddr,
     pub admin: SocketAddr,
@@ -33,11 +33,11 @@ pub struct LocalNode {
 }
 
 impl LocalNode {
-    pub fn client_url(&self) -> String {
+    pub(crate) fn client_url(&self) -> String {
         format!("{}://{}", self.scheme(), self.client)
     }
 
-    pub fn admin_url(&self) -> String {
+    pub(crate) fn admin_url(&self) -> String {
         format!("{}://{}", self.scheme(), self.admin)
     }
 
@@ -45,16 +45,16 @@ impl LocalNode {
         if self.roots.is_some() { "https" } else { "http" }
     }
 
-    pub fn client_builder(&self, env: &Env) -> Builder {
+    pub(crate) fn client_builder(&self, env: &Env) -> Builder {
         Client::builder(self.client_url()).env(env.clone()).roots(self.roots.clone().unwrap_or_default())
     }
 
-    pub fn admin_client(&self, env: &Env) -> anyhow::Result<AdminClient> {
+    pub(crate) fn admin_client(&self, env: &Env) -> anyhow::Result<AdminClient> {
         AdminClient::new(env.clone(), &self.admin_url(), None, self.roots.clone().unwrap_or_default())
     }
 }
 
-pub struct LocalCluster {
+pub(crate) struct LocalCluster {
     /// Absolute path of the cluster's directory.
     pub dir: PathBuf,
     pub nodes: Vec<LocalNode>,
@@ -73,14 +73,19 @@ pub struct LocalCluster {
 
 impl LocalCluster {
     /// Assigns ports and prepares the directory, without starting any node.
-    pub async fn prepare(env: &Env, dir: &Path, count: u16, port: u16) -> anyhow::Result<LocalCluster> {
+    pub(crate) async fn prepare(
+        env: &Env,
+        dir: &Path,
+        count: u16,
+        port: u16,
+    ) -> anyhow::Result<LocalCluster> {
         let nodes = assign_ports(count, port)?;
         check_ports(env, &nodes).await?;
         LocalCluster::new(env, dir, nodes, FreePorts::default())
     }
 
     /// Like [`prepare`](Self::prepare), with ports that the system chooses.
-    pub fn prepare_on_free_ports(env: &Env, dir: &Path, count: u16) -> anyhow::Result<LocalCluster> {
+    pub(crate) fn prepare_on_free_ports(env: &Env, dir: &Path, count: u16) -> anyhow::Result<LocalCluster> {
         let mut ports = FreePorts::default();
         let mut nodes = Vec::new();
         for id in 1..=count {
@@ -114,22 +119,22 @@ impl LocalCluster {
     }
 
     /// Sets each node's slots. The last value applies to the remaining nodes; the default is 1.
-    pub fn slots(self, slots: Vec<u32>) -> LocalCluster {
+    pub(crate) fn slots(self, slots: Vec<u32>) -> LocalCluster {
         LocalCluster { slots, ..self }
     }
 
     /// Sets each node's `--memory-limit`, unless the extra flags do.
-    pub fn memory_limit(self, limit: String) -> LocalCluster {
+    pub(crate) fn memory_limit(self, limit: String) -> LocalCluster {
         LocalCluster { memory_limit: Some(limit), ..self }
     }
 
     /// Sets extra flags for every node.
-    pub fn serve_args(self, serve_args: Vec<String>) -> LocalCluster {
+    pub(crate) fn serve_args(self, serve_args: Vec<String>) -> LocalCluster {
         LocalCluster { serve_args, ..self }
     }
 
     /// Uses TLS on all listeners, with certificates that are kept in the cluster's directory.
-    pub fn enable_tls(&mut self) -> anyhow::Result<()> {
+    pub(crate) fn enable_tls(&mut self) -> anyhow::Result<()> {
         let certificates = DevCertificates::prepare(&self.env, &self.dir.join("tls"))?;
         let roots = Roots::from_pem(&self.env.disk.read(&certificates.ca)?)?;
         for node in &mut self.nodes {
@@ -140,12 +145,12 @@ impl LocalCluster {
     }
 
     /// The CA certificate, if the cluster uses TLS.
-    pub fn ca_file(&self) -> Option<&Path> {
+    pub(crate) fn ca_file(&self) -> Option<&Path> {
         self.certificates.as_ref().map(|certificates| &*certificates.ca)
     }
 
     /// Starts every node, without waiting for readiness.
-    pub fn start(mut self) -> anyhow::Result<LocalCluster> {
+    pub(crate) fn start(mut self) -> anyhow::Result<LocalCluster> {
         self.free_ports.share();
         for node in &self.nodes {
             let (child, pipe) = self.spawn(node)?;
@@ -156,14 +161,14 @@ impl LocalCluster {
     }
 
     /// Waits for a killed node to exit, then starts it again.
-    pub async fn restart(&mut self, index: usize) -> anyhow::Result<()> {
+    pub(crate) async fn restart(&mut self, index: usize) -> anyhow::Result<()> {
         self.children[index].wait().await?;
         (self.children[index], self.pipes[index]) = self.spawn(&self.nodes[index])?;
         Ok(())
     }
 
     /// Waits until every node is ready. Fails if one exits first.
-    pub async fn wait_ready(&mut self) -> anyhow::Result<()> {
+    pub(crate) async fn wait_ready(&mut self) -> anyhow::Result<()> {
         for index in 0..self.children.len() {
             self.wait_node_ready(index).await?;
         }
@@ -171,7 +176,7 @@ impl LocalCluster {
     }
 
     /// Waits until one node is ready. Fails if it exits first.
-    pub async fn wait_node_ready(&mut self, index: usize) -> anyhow::Result<()> {
+    pub(crate) async fn wait_node_ready(&mut self, index: usize) -> anyhow::Result<()> {
         let env = &self.env;
         let node = &self.nodes[index];
         let child = &mut self.children[index];
@@ -207,12 +212,12 @@ impl LocalCluster {
     }
 
     /// The number of nodes whose exit has not been seen.
-    pub fn running(&self) -> usize {
+    pub(crate) fn running(&self) -> usize {
         self.children.iter().filter_map(Child::id).count()
     }
 
     /// Stops every node gracefully, and kills those that exceed the timeout.
-    pub async fn stop(&mut self) {
+    pub(crate) async fn stop(&mut self) {
         self.pipes.clear();
         let exits = futures_util::future::join_all(self.children.iter_mut().map(Child::wait));
         if self.env.timeout(SHUTDOWN_TIMEOUT, exits).await.is_none() {
@@ -222,17 +227,17 @@ impl LocalCluster {
     }
 
     /// Kills every node, and waits until all have exited.
-    pub async fn kill(&mut self) {
+    pub(crate) async fn kill(&mut self) {
         futures_util::future::join_all(self.children.iter_mut().map(Child::kill)).await;
     }
 
     /// The data directory of a node.
-    pub fn data_dir(&self, node: &LocalNode) -> PathBuf {
+    pub(crate) fn data_dir(&self, node: &LocalNode) -> PathBuf {
         self.dir.join(format!("node-{}", node.id))
     }
 
     /// A subcommand with the node's ID, data directory, store and cluster secret.
-    pub fn command(&self, subcommand: &str, node: &LocalNode) -> anyhow::Result<Command> {
+    pub(crate) fn command(&self, subcommand: &str, node: &LocalNode) -> anyhow::Result<Command> {
         let store = url::Url::from_directory_path(self.dir.join("store"))
             .map_err(|()| anyhow!("invalid store path"))?;
         let mut command = Command::new(&self.program);

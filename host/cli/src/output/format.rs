@@ -5,17 +5,17 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 /// Replaces control characters, so that untrusted text cannot inject terminal escapes.
-pub fn sanitize(text: &str) -> String {
+pub(crate) fn sanitize(text: &str) -> String {
     text.replace(is_unprintable, "\u{fffd}")
 }
 
 /// Whether a character controls the terminal or reorders the text around it.
-pub fn is_unprintable(character: char) -> bool {
+pub(crate) fn is_unprintable(character: char) -> bool {
     character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Escapes unprintable characters other than newline and tab. JSON text keeps its value.
-pub fn escape(text: &str) -> String {
+pub(crate) fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         match is_unprintable(character) && !matches!(character, '\n' | '\t') {
@@ -27,7 +27,7 @@ pub fn escape(text: &str) -> String {
 }
 
 /// Formats a value as it is spelled in the API. Null and empty collections become `-`.
-pub fn cell(value: impl Serialize) -> String {
+pub(crate) fn cell(value: impl Serialize) -> String {
     let join = |items: Vec<String>| if items.is_empty() { "-".to_owned() } else { items.join(",") };
     let unquoted = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     match json!(value) {
@@ -42,17 +42,17 @@ pub fn cell(value: impl Serialize) -> String {
 }
 
 /// Abbreviates a digest to 12 characters.
-pub fn short_digest(digest: &str) -> String {
+pub(crate) fn short_digest(digest: &str) -> String {
     sanitize(digest).chars().take(12).collect()
 }
 
 /// Formats a count and its noun: `1 stream`, `2 streams`.
-pub fn plural(count: u64, noun: &str) -> String {
+pub(crate) fn plural(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Formats a size in binary units: `512 B`, `1.5 MiB`.
-pub fn byte_size(count: u64) -> String {
+pub(crate) fn byte_size(count: u64) -> String {
     ByteSize(count).to_string()
 }
 

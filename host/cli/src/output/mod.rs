@@ -1,7 +1,7 @@
 //! Writes lines, tables and JSON to stdout, and diagnostics to stderr.
 
-pub mod format;
-pub mod table;
+pub(crate) mod format;
+pub(crate) mod table;
 
 use crate::{capture, secrets};
 use headwater_node_admin_api::Exit;
@@ -92,17 +92,17 @@ pub(crate) fn note_if_unoptimised() {
 }
 
 /// Prints indented JSON.
-pub fn print_json(value: &Value) {
+pub(crate) fn print_json(value: &Value) {
     out!("{value:#}");
 }
 
 /// Prints a table with aligned columns.
-pub fn print_table(heading: &[&str], rows: &[Vec<String>]) {
+pub(crate) fn print_table(heading: &[&str], rows: &[Vec<String>]) {
     out!("{}", table::render(heading, rows).trim_end());
 }
 
 /// Prints every field of an object, as JSON or one per line.
-pub fn show(object: &Value, as_json: bool) {
+pub(crate) fn show(object: &Value, as_json: bool) {
     if as_json {
         return print_json(object);
     }

@@ -6,7 +6,7 @@ use std::fmt::Display;
 const MAX_WIDTH: usize = 80;
 
 /// Renders a heading and rows in left-aligned columns.
-pub fn render(heading: &[&str], rows: &[Vec<String>]) -> String {
+pub(crate) fn render(heading: &[&str], rows: &[Vec<String>]) -> String {
     let mut widths: Vec<usize> = heading.iter().map(|h| h.chars().count()).collect();
     for row in rows {
         for (width, cell) in widths.iter_mut().zip(row) {

@@ -21,7 +21,7 @@ const COMPILATION_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Args, Clone, Debug)]
-pub struct ActivateArgs {
+pub(crate) struct ActivateArgs {
     /// Policy digest, digest prefix or name. A name selects its most recent upload.
     policy: String,
     #[command(flatten)]
@@ -33,7 +33,7 @@ pub struct ActivateArgs {
 
 /// The flags that `activate` and `deploy` share.
 #[derive(Args, Clone, Debug)]
-pub struct ActivationFlags {
+pub(crate) struct ActivationFlags {
     /// Configuration file. Defaults to the active configuration if the active policy has the same name.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
@@ -70,7 +70,7 @@ pub struct ActivationFlags {
 }
 
 /// A policy to rehearse and activate.
-pub struct Activation<'a> {
+pub(crate) struct Activation<'a> {
     /// A digest, a digest prefix or a name.
     pub policy: String,
     pub config: Option<String>,
@@ -81,13 +81,13 @@ pub struct Activation<'a> {
 
 /// The cluster's responses, for `--json`. They are filled in as far as the activation gets.
 #[derive(Default)]
-pub struct Responses {
+pub(crate) struct Responses {
     pub rehearsal: Option<Value>,
     pub active: Option<Value>,
     is_blocked: bool,
 }
 
-pub async fn run(
+pub(crate) async fn run(
     client: &AdminClient,
     env: &Env,
     args: ActivateArgs,
@@ -106,7 +106,7 @@ pub async fn run(
 }
 
 /// With `as_json`, it leaves stdout to the caller.
-pub async fn rehearse_and_activate(
+pub(crate) async fn rehearse_and_activate(
     client: &AdminClient,
     env: &Env,
     activation: Activation<'_>,
@@ -217,7 +217,7 @@ fn export(env: &Env, rehearsal: &Rehearsal, file: &Path) -> Result<()> {
 }
 
 /// Waits for the nodes that respond. The activation reports any others. `reference` is a name or starts a digest.
-pub async fn wait_for_compilation(client: &AdminClient, env: &Env, reference: &str) -> Result<()> {
+pub(crate) async fn wait_for_compilation(client: &AdminClient, env: &Env, reference: &str) -> Result<()> {
     let start = env.clock.monotonic();
     let mut next_report = Duration::ZERO;
     loop {

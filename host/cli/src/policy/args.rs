@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 /// Arguments of `headwater policy`.
 #[derive(Args, Clone, Debug)]
-pub struct PolicyArgs {
+pub(crate) struct PolicyArgs {
     #[command(subcommand)]
     pub(super) command: PolicyCommand,
     #[command(flatten)]
@@ -15,7 +15,7 @@ pub struct PolicyArgs {
 }
 
 #[derive(Subcommand, Clone, Debug)]
-pub enum PolicyCommand {
+pub(crate) enum PolicyCommand {
     #[command(flatten)]
     Offline(OfflineCommand),
     #[command(flatten)]
@@ -24,7 +24,7 @@ pub enum PolicyCommand {
 
 /// Commands that do not need a cluster.
 #[derive(Subcommand, Clone, Debug)]
-pub enum OfflineCommand {
+pub(crate) enum OfflineCommand {
     /// Create a Rust or TypeScript policy from a template (offline).
     New(new::NewArgs),
     /// Build a component from Rust, TypeScript, JavaScript or a core Wasm module (offline).
@@ -54,7 +54,7 @@ pub enum OfflineCommand {
 }
 
 #[derive(Subcommand, Clone, Debug)]
-pub enum ClusterCommand {
+pub(crate) enum ClusterCommand {
     /// Build, test, push, rehearse and activate a policy.
     ///
     /// It prints a plan: the change of configuration, the streams that a rebalance would move, and those on nodes that

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 
 /// Arguments of `headwater policy build`.
 #[derive(Args, Clone, Debug)]
-pub struct BuildArgs {
+pub(crate) struct BuildArgs {
     /// Directory of a crate or npm package, a .js or .ts file or core Wasm module that exports the policy's
     /// functions, or a component whose --fuel to change.
     #[arg(default_value = ".")]
@@ -36,7 +36,7 @@ pub struct BuildArgs {
 }
 
 /// Returns the component of a policy, and builds it if necessary.
-pub fn component_of(source: &Source, env: &Env) -> anyhow::Result<Vec<u8>> {
+pub(crate) fn component_of(source: &Source, env: &Env) -> anyhow::Result<Vec<u8>> {
     if let Some(component) = &source.component {
         return Ok(component.clone());
     }
@@ -45,7 +45,7 @@ pub fn component_of(source: &Source, env: &Env) -> anyhow::Result<Vec<u8>> {
     Ok(component)
 }
 
-pub fn run(args: &BuildArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
+pub(crate) fn run(args: &BuildArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
     let (component, file) = build(args, env)?;
     if component.len() > MAX_COMPONENT_BYTES {
         note!("warning: no cluster accepts this policy: {}", CheckError::TooLarge(component.len()));

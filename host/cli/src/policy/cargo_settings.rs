@@ -15,7 +15,7 @@ struct Settings {
 }
 
 /// The fuel budget that the crate in `directory` declares.
-pub fn fuel(env: &Env, directory: &Path) -> Result<Option<FuelBudget>> {
+pub(crate) fn fuel(env: &Env, directory: &Path) -> Result<Option<FuelBudget>> {
     let file = directory.join("Cargo.toml");
     let text = read_text(env, &file)?;
     let manifest: Value = toml::from_str(&text).with_context(|| format!("invalid {}", file.display()))?;

@@ -6,7 +6,7 @@ const HEIGHT: usize = 3;
 const MARGIN: usize = 8;
 
 /// Draws one column per value, on a scale from 0 to `top`, which `label` names.
-pub fn columns(values: &[f64], top: f64, label: &str) -> String {
+pub(crate) fn columns(values: &[f64], top: f64, label: &str) -> String {
     // Small values stay visible, but rounding errors do not.
     let height = |value: &f64| (value / top * (HEIGHT * 8) as f64 - 0.01).ceil() as usize;
     let row = |row: usize| {
@@ -19,7 +19,7 @@ pub fn columns(values: &[f64], top: f64, label: &str) -> String {
 }
 
 /// Draws the time axis below `width` columns, with a mark at each of `marks`.
-pub fn axis(width: usize, marks: &[usize], end: &str) -> String {
+pub(crate) fn axis(width: usize, marks: &[usize], end: &str) -> String {
     let line: String = (0..width).map(|column| if marks.contains(&column) { '┴' } else { '─' }).collect();
     format!("{:MARGIN$} └{line}\n{:MARGIN$}  0s {end:>rest$}\n", "", "", rest = width.saturating_sub(3))
 }

@@ -11,7 +11,7 @@ use headwater_node_policy::{FuelBudget, Report, Trial, rules, shipped};
 use serde_json::json;
 
 /// Checks a component for a cluster of this many nodes.
-pub fn run(
+pub(crate) fn run(
     component: &[u8],
     config: Option<&Config>,
     nodes: usize,
@@ -93,6 +93,6 @@ pub fn run(
     Ok(Exit::Done)
 }
 
-pub fn is_rules(component: &[u8]) -> bool {
+pub(crate) fn is_rules(component: &[u8]) -> bool {
     shipped::get("rules") == Some(component)
 }

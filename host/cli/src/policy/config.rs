@@ -5,7 +5,7 @@ use crate::output::format::{cell, plural, short_digest};
 use crate::output::{print_file, print_json};
 use headwater_node_admin_api::policies::{FailureMode, PolicyList, PolicySettings};
 
-pub async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
+pub(crate) async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     let body = client.get("/admin/policies").await?;
     let PolicyList { settings, .. } = decode(&body)?;
     if as_json {
@@ -19,7 +19,7 @@ pub async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
 }
 
 /// Describes the settings on stderr, unless they are the defaults.
-pub fn print_summary(settings: &PolicySettings) {
+pub(crate) fn print_summary(settings: &PolicySettings) {
     let PolicySettings { version, config, on_failure, .. } = settings;
     if let Some(end) = settings.probation_until_ms {
         note!("on probation until {}", headwater_node_protocol::time::format(end));

@@ -8,7 +8,7 @@ use headwater_node_admin_api::policies::{PolicyFailure, PolicyFailures};
 use headwater_node_protocol::time;
 use serde_json::json;
 
-pub async fn list(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
+pub(crate) async fn list(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     match fetch(client).await? {
         failures if as_json => print_json(&json!(failures)),
         failures if failures.is_empty() => out!("no recent failures"),
@@ -18,7 +18,7 @@ pub async fn list(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
 }
 
 /// Prints any failures below the audit log. An error is only a warning, because the log is useful without them.
-pub async fn append(client: &AdminClient) {
+pub(crate) async fn append(client: &AdminClient) {
     match fetch(client).await {
         Ok(failures) if failures.is_empty() => {}
         Ok(failures) => {
@@ -29,7 +29,7 @@ pub async fn append(client: &AdminClient) {
     }
 }
 
-pub async fn export(client: &AdminClient, id: &str, as_json: bool) -> anyhow::Result<()> {
+pub(crate) async fn export(client: &AdminClient, id: &str, as_json: bool) -> anyhow::Result<()> {
     let failure = fetch(client).await?.into_iter().find(|failure| failure.id == id);
     let failure = failure
         .with_context(|| format!("no recent failure has the id {id:?}: see `headwater policy log`"))?;

@@ -8,7 +8,7 @@ use crate::output::{out, print_json, table};
 use crate::paths;
 use headwater_node_admin_api::simulation::{SimulatedNode, Simulation, SimulationRequest};
 
-pub async fn run(
+pub(crate) async fn run(
     client: &AdminClient,
     policy: &str,
     config: Option<String>,

@@ -6,7 +6,7 @@ use crate::output::{print_json, print_table};
 use headwater_node_admin_api::policies::{Policy, PolicyList};
 use headwater_node_metadata::Digest;
 
-pub async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
+pub(crate) async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     let body = client.get("/admin/policies").await?;
     if as_json {
         print_json(&body);

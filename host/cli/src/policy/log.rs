@@ -10,7 +10,7 @@ use headwater_node_protocol::time;
 const UNKNOWN: &str = "unknown";
 
 /// Prints the audit log, oldest entry first, and then recent failures.
-pub async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
+pub(crate) async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     let body = client.get("/admin/policies").await?;
     if as_json {
         print_json(&body["audit"]);

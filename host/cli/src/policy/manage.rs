@@ -11,7 +11,7 @@ use headwater_node_policy::{CheckError, MAX_COMPONENT_BYTES};
 use http::Method;
 use serde_json::Value;
 
-pub async fn push(
+pub(crate) async fn push(
     client: &AdminClient,
     component: Vec<u8>,
     name: &str,
@@ -32,7 +32,7 @@ pub async fn push(
 }
 
 /// Stores a component. Unless `is_quiet`, it names the versions that were removed to make room.
-pub async fn upload(
+pub(crate) async fn upload(
     client: &AdminClient,
     component: Vec<u8>,
     name: &str,
@@ -50,12 +50,16 @@ pub async fn upload(
     Ok(body)
 }
 
-pub async fn rollback(client: &AdminClient, from: Option<String>, as_json: bool) -> anyhow::Result<()> {
+pub(crate) async fn rollback(
+    client: &AdminClient,
+    from: Option<String>,
+    as_json: bool,
+) -> anyhow::Result<()> {
     let request = RollbackRequest { digest: from, replaces: None };
     print_active(&client.submit("/admin/policies/rollback", &request).await?, &[], as_json)
 }
 
-pub async fn remove(client: &AdminClient, policy: &str, as_json: bool) -> anyhow::Result<()> {
+pub(crate) async fn remove(client: &AdminClient, policy: &str, as_json: bool) -> anyhow::Result<()> {
     let body = client.delete(&paths::admin_policy(policy)).await?;
     let RemovedPolicy { digest, .. } = decode(&body)?;
     print_result(&body, &digest, &format!("removed {policy}"), as_json);
@@ -63,7 +67,7 @@ pub async fn remove(client: &AdminClient, policy: &str, as_json: bool) -> anyhow
 }
 
 /// Omits the warnings in `shown`.
-pub fn print_active(body: &Value, shown: &[String], as_json: bool) -> anyhow::Result<()> {
+pub(crate) fn print_active(body: &Value, shown: &[String], as_json: bool) -> anyhow::Result<()> {
     let ActivePolicy { digest, name, version, activated_index, settings, without_effect, warnings, lifted } =
         decode(body)?;
     let version = version.map(|it| format!(" {it} ({})", short_digest(&digest))).unwrap_or_default();
@@ -93,7 +97,7 @@ pub fn print_active(body: &Value, shown: &[String], as_json: bool) -> anyhow::Re
 }
 
 /// Prints either the response as JSON, or the digest on stdout and a message on stderr.
-pub fn print_result(body: &Value, digest: &str, message: &str, as_json: bool) {
+pub(crate) fn print_result(body: &Value, digest: &str, message: &str, as_json: bool) {
     if as_json {
         return print_json(body);
     }

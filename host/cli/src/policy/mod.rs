@@ -29,7 +29,7 @@ mod test_args;
 mod timeline;
 mod timeline_report;
 
-pub use args::PolicyArgs;
+pub(crate) use args::PolicyArgs;
 
 use crate::client::AdminFlags;
 use crate::output::print_json;
@@ -44,7 +44,7 @@ use std::time::Duration;
 const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs a policy command.
-pub async fn run(args: PolicyArgs, env: Env) -> anyhow::Result<Exit> {
+pub(crate) async fn run(args: PolicyArgs, env: Env) -> anyhow::Result<Exit> {
     match args.command {
         PolicyCommand::Offline(command) => run_offline(command, &env, args.admin.json),
         PolicyCommand::Cluster(command) => run_on_cluster(command, &args.admin, env).await,

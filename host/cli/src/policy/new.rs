@@ -37,7 +37,7 @@ const TYPESCRIPT_FILES: [(&str, &str); 9] = [
 
 /// Arguments of `headwater policy new`.
 #[derive(Args, Clone, Debug)]
-pub struct NewArgs {
+pub(crate) struct NewArgs {
     /// Policy and package name: lowercase letters, digits and `-`.
     name: String,
     /// Output directory. Defaults to ./NAME.
@@ -67,7 +67,7 @@ enum Sdk {
 }
 
 /// Writes the project.
-pub fn run(args: &NewArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
+pub(crate) fn run(args: &NewArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
     ensure!(
         is_valid_name(&args.name),
         "invalid policy name {:?}: use up to 64 lowercase letters, digits and inner hyphens, starting with a \

@@ -14,7 +14,12 @@ use serde_json::json;
 use std::io::ErrorKind;
 use std::path::Path;
 
-pub async fn run(client: &AdminClient, env: &Env, policy: Option<String>, as_json: bool) -> Result<()> {
+pub(crate) async fn run(
+    client: &AdminClient,
+    env: &Env,
+    policy: Option<String>,
+    as_json: bool,
+) -> Result<()> {
     let list: PolicyList = decode(&client.get("/admin/policies").await?)?;
     let reference = policy.unwrap_or_else(|| list.active.clone());
     let path = format!("{}/component", paths::admin_policy(&reference));

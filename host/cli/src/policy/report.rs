@@ -7,10 +7,10 @@ use headwater_node_rehearsal::simulate::{NAMES, Setup, Share, Simulated, Split, 
 use std::fmt::Write;
 
 /// Width of a full bar, in characters.
-pub const BAR_WIDTH: usize = 32;
+pub(crate) const BAR_WIDTH: usize = 32;
 
 /// Renders every step, side by side with `other` if given. `groups` has the groups of each run at each step.
-pub fn report(
+pub(crate) fn report(
     setup: &Setup,
     simulated: &Simulated,
     other: Option<&Simulated>,
@@ -51,7 +51,7 @@ pub fn report(
 }
 
 /// Points out the default stream names, which would not exercise a policy that matches on paths.
-pub fn print_names_hint(names: Option<&str>) {
+pub(crate) fn print_names_hint(names: Option<&str>) {
     if names.is_none() {
         note!("Streams were named {NAMES}; override with --names '/logs/{{n}}'");
     }
@@ -125,7 +125,7 @@ fn summary(step: &Step, previous: Option<&Step>, setup: &Setup) -> Vec<String> {
 }
 
 /// Describes unplaced streams, and fallbacks by cause.
-pub fn warnings<'a>(unplaced: u64, fallbacks: impl Iterator<Item = (&'a str, u64)>) -> Vec<String> {
+pub(crate) fn warnings<'a>(unplaced: u64, fallbacks: impl Iterator<Item = (&'a str, u64)>) -> Vec<String> {
     let unplaced_line = || format!("{} unplaced: no eligible node", plural(unplaced, "stream"));
     let fallback_line = |(cause, times): (&str, u64)| {
         format!("fell back to the native rule {}: {cause}", plural(times, "time"))
@@ -134,7 +134,7 @@ pub fn warnings<'a>(unplaced: u64, fallbacks: impl Iterator<Item = (&'a str, u64
 }
 
 /// Says how many groups are on several nodes, if there are any groups.
-pub fn describe_split(Split { by_policy, total, split, examples }: &Split) -> Option<String> {
+pub(crate) fn describe_split(Split { by_policy, total, split, examples }: &Split) -> Option<String> {
     let what = if *by_policy { "groups" } else { "prefixes" };
     let more = if *split > examples.len() as u64 { ", ..." } else { "" };
     let names =

@@ -8,7 +8,7 @@ use headwater_node_admin_api::routes::{PolicyRoutes, RouteDecision, last_seen};
 /// More would scroll the rejections out of sight.
 pub(super) const TERMINAL_ROWS: usize = 40;
 
-pub async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
+pub(crate) async fn run(client: &AdminClient, as_json: bool) -> anyhow::Result<()> {
     let is_cut = output::is_terminal() && !as_json;
     let query = if is_cut { format!("?limit={TERMINAL_ROWS}") } else { String::new() };
     let body = client.get(&format!("/admin/policy-routes{query}")).await?;

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use std::fmt::Write;
 
 /// A policy under test.
-pub struct Runner<'a> {
+pub(crate) struct Runner<'a> {
     pub source: &'a Source,
     pub component: &'a [u8],
     pub policy: &'a Loaded,
@@ -24,14 +24,14 @@ pub struct Runner<'a> {
 }
 
 /// The outcomes of each file.
-pub struct Results {
+pub(crate) struct Results {
     policy: String,
     files: Vec<(String, Vec<Outcome>)>,
 }
 
 impl Runner<'_> {
     /// Fails if a configuration is invalid, even one that no scenario uses.
-    pub fn run(&self, scenarios: &[Scenario]) -> Result<Results> {
+    pub(crate) fn run(&self, scenarios: &[Scenario]) -> Result<Results> {
         if self.source.config.is_some() {
             configure(self.source, self.policy)?;
         }
@@ -84,16 +84,16 @@ impl Runner<'_> {
 }
 
 impl Results {
-    pub fn passed(&self) -> bool {
+    pub(crate) fn passed(&self) -> bool {
         self.files.iter().flat_map(|(_, outcomes)| outcomes).all(Outcome::passed)
     }
 
     /// A report for each file, which is safe for a terminal.
-    pub fn reports(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn reports(&self) -> impl Iterator<Item = String> {
         self.files.iter().map(|(file, outcomes)| escape(render(file, outcomes).trim_end()))
     }
 
-    pub fn to_json(&self) -> Value {
+    pub(crate) fn to_json(&self) -> Value {
         let case =
             |o: &Outcome| json!({ "name": o.name, "asked": o.asked, "passed": o.passed(), "lines": o.lines });
         let file = |(file, outcomes): &(String, Vec<Outcome>)| {

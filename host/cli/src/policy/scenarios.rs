@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf, absolute};
 
 const DIRECTORY: &str = "scenarios";
 
-pub struct Scenario {
+pub(crate) struct Scenario {
     pub file: String,
     pub suite: Suite,
     /// Whether it comes from a directory that several policies may share.
@@ -19,7 +19,7 @@ pub struct Scenario {
 }
 
 /// Where a policy's scenarios are, if it can have any.
-pub fn default_directory(source: &Source) -> Option<PathBuf> {
+pub(crate) fn default_directory(source: &Source) -> Option<PathBuf> {
     match source.kind {
         Kind::Project => Some(source.path.join(DIRECTORY)),
         Kind::Shipped => None,
@@ -29,7 +29,7 @@ pub fn default_directory(source: &Source) -> Option<PathBuf> {
 
 /// If `path` names scenarios rather than a policy, returns the policy that they are for: the one whose default
 /// directory has them, or else the current directory.
-pub fn policy_of(env: &Env, path: &Path) -> Option<PathBuf> {
+pub(crate) fn policy_of(env: &Env, path: &Path) -> Option<PathBuf> {
     let is_policy = |directory: &Path| Source::read(env, directory, None).is_ok();
     let names_scenarios = match env.disk.list(path) {
         Ok(entries) => {
@@ -65,7 +65,7 @@ fn has_cases(env: &Env, file: &Path) -> bool {
 }
 
 /// Reads the given files and directories, or else the default directory. Only that one may be empty or missing.
-pub fn find(env: &Env, source: &Source, given: &[PathBuf]) -> Result<Vec<Scenario>> {
+pub(crate) fn find(env: &Env, source: &Source, given: &[PathBuf]) -> Result<Vec<Scenario>> {
     if given.is_empty()
         && let Some(directory) = default_directory(source)
     {
@@ -85,7 +85,7 @@ pub fn find(env: &Env, source: &Source, given: &[PathBuf]) -> Result<Vec<Scenari
 }
 
 /// Drops the scenarios of a shared directory that name another policy.
-pub fn keep_for(scenarios: &mut Vec<Scenario>, policy: &str) {
+pub(crate) fn keep_for(scenarios: &mut Vec<Scenario>, policy: &str) {
     scenarios.retain(|Scenario { file, suite, is_shared }| {
         let is_skipped = *is_shared && suite.policy.as_ref().is_some_and(|tested| tested != policy);
         if is_skipped {

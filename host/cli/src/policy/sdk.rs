@@ -29,7 +29,7 @@ const SOURCES: &[(&str, &str)] = embed!(
 const MANIFEST: &str = include_str!("template/sdk.toml.in");
 
 /// Returns the path and contents of each file.
-pub fn files() -> impl Iterator<Item = (&'static str, String)> {
+pub(crate) fn files() -> impl Iterator<Item = (&'static str, String)> {
     let files = SOURCES.iter().copied().chain([("sdk/Cargo.toml", MANIFEST)]);
     files.map(|(path, text)| (path, text.to_owned()))
 }

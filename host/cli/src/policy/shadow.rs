@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 const PATH: &str = "/admin/policies/shadow";
 
-pub async fn start(
+pub(crate) async fn start(
     client: &AdminClient,
     policy: String,
     config: Option<String>,
@@ -26,7 +26,7 @@ pub async fn start(
     Ok(())
 }
 
-pub async fn show_or_stop(client: &AdminClient, stop: bool, as_json: bool) -> anyhow::Result<()> {
+pub(crate) async fn show_or_stop(client: &AdminClient, stop: bool, as_json: bool) -> anyhow::Result<()> {
     let body = if stop { client.delete(PATH).await? } else { client.get(PATH).await? };
     if as_json {
         print_json(&body);

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 
 /// Arguments of `headwater policy simulate`.
 #[derive(Args, Clone, Debug)]
-pub struct SimulateArgs {
+pub(crate) struct SimulateArgs {
     /// A project directory, a component, `builtin`, `builtin:NAME`, or a .toml file of rules. Source code is built first.
     #[arg(default_value = ".")]
     path: PathBuf,
@@ -80,7 +80,7 @@ pub struct SimulateArgs {
 type Policy = (Trial, Vec<u8>);
 
 /// Runs the simulation, or two of them side by side.
-pub fn run(args: &SimulateArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
+pub(crate) fn run(args: &SimulateArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
     let setup = setup(args, env)?;
     let mut policies = vec![load_policy(env, &args.path, args.config.as_deref(), "")?];
     if let Some(path) = &args.against {

@@ -25,7 +25,7 @@ struct RulesReview {
 }
 
 /// Runs the scenarios. The exit code is 1 if any case fails.
-pub fn run(args: &TestArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
+pub(crate) fn run(args: &TestArgs, env: &Env, as_json: bool) -> anyhow::Result<Exit> {
     let (source, scenario_paths) = read_source(env, args)?;
     let mut scenarios = find_scenarios(env, &source, &scenario_paths)?;
     let component = super::build::component_of(&source, env)?;

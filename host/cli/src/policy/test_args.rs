@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 /// Arguments of `headwater policy test`.
 #[derive(Clone, Debug)]
-pub struct TestArgs {
+pub(crate) struct TestArgs {
     pub path: PathBuf,
     pub scenarios: Vec<PathBuf>,
     pub config: Option<PathBuf>,

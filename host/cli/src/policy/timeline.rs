@@ -21,7 +21,7 @@ const MAX_STREAMS: u64 = 100_000;
 #[derive(Args, Clone, Debug)]
 #[group(id = "timeline", multiple = true, conflicts_with_all = ["replay", "rebalance"])]
 #[command(next_help_heading = "Run the automatic rebalancer over time")]
-pub struct TimelineArgs {
+pub(crate) struct TimelineArgs {
     /// How appends are divided among the streams: `uniform`, or `zipf`, where the rate of the nth stream is
     /// proportional to 1/n. `zipf:1.5` sets the exponent [default: uniform].
     #[arg(long, value_name = "uniform|zipf[:EXPONENT]", value_parser = skew)]
@@ -59,7 +59,7 @@ fn skew(text: &str) -> Result<f64, String> {
 }
 
 impl TimelineArgs {
-    pub fn is_selected(&self) -> bool {
+    pub(crate) fn is_selected(&self) -> bool {
         let TimelineArgs { workload, rate, traffic, duration, budget, cooldown } = self;
         workload.is_some()
             || rate.is_some()
@@ -68,12 +68,12 @@ impl TimelineArgs {
             || budget.is_some()
     }
 
-    pub fn is_replay(&self) -> bool {
+    pub(crate) fn is_replay(&self) -> bool {
         self.traffic.is_some()
     }
 
     /// The nodes of `setup` replace those of a recording only if `overrides_nodes`.
-    pub fn script(
+    pub(crate) fn script(
         &self,
         env: &Env,
         setup: &Setup,
@@ -109,7 +109,7 @@ impl TimelineArgs {
 }
 
 /// Separates an event from its time. Other text after `@` belongs to a label.
-pub fn split_time(event: &str) -> (&str, Option<&str>) {
+pub(crate) fn split_time(event: &str) -> (&str, Option<&str>) {
     let parts = event.rsplit_once('@').filter(|(_, time)| time.starts_with(|c: char| c.is_ascii_digit()));
     parts.map_or((event, None), |(event, time)| (event, Some(time)))
 }

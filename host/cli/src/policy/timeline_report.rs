@@ -15,7 +15,7 @@ use std::time::Duration;
 const WIDTH: usize = 60;
 
 /// Renders each run with the same scales.
-pub fn text(script: &Script, runs: &[(&Description, Timeline)]) -> String {
+pub(crate) fn text(script: &Script, runs: &[(&Description, Timeline)]) -> String {
     let step = (script.seconds as usize).div_ceil(WIDTH);
     let series: Vec<_> = runs.iter().map(|(_, timeline)| series(&timeline.samples, step)).collect();
     let top =
@@ -117,7 +117,7 @@ fn time(seconds: u64) -> String {
 }
 
 /// One run. Shares are fractions, and moves are counted from the start.
-pub fn json(script: &Script, policy: &Description, timeline: &Timeline) -> Value {
+pub(crate) fn json(script: &Script, policy: &Description, timeline: &Timeline) -> Value {
     let sample = |(second, Sample { figures, split, unplaced }): (usize, &Sample)| {
         json!({
             "second": second,

@@ -2,7 +2,7 @@
 
 mod target;
 
-pub use self::target::read_settings;
+pub(crate) use self::target::read_settings;
 
 use self::target::Target;
 use crate::credentials::CaArgs;
@@ -28,7 +28,7 @@ const MAX_BODY_BYTES: usize = 64 << 10;
 
 /// Arguments of `headwater probe`.
 #[derive(Args)]
-pub struct ProbeArgs {
+pub(crate) struct ProbeArgs {
     /// What to ask the node.
     #[arg(value_enum)]
     probe: Probe,
@@ -72,7 +72,7 @@ impl Probe {
 }
 
 /// Asks a node once, and fails unless it passes.
-pub async fn run(args: ProbeArgs, env: Env) -> Result<Exit> {
+pub(crate) async fn run(args: ProbeArgs, env: Env) -> Result<Exit> {
     let target = match &args.url {
         Some(url) => Target::Url(url.clone()),
         None => Target::find(&env, args.config.as_deref())?,

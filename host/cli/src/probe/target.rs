@@ -17,7 +17,7 @@ use std::path::Path;
 const RELEVANT_FLAGS: [&str; 5] = ["data", "listen", "node_id", "single", "tls_cert"];
 
 /// A client listener.
-pub enum Target {
+pub(crate) enum Target {
     /// That of any node.
     Url(String),
     /// That of the node on this machine.
@@ -25,7 +25,7 @@ pub enum Target {
 }
 
 impl Target {
-    pub fn find(env: &Env, config: Option<&Path>) -> Result<Target> {
+    pub(crate) fn find(env: &Env, config: Option<&Path>) -> Result<Target> {
         let settings = read_settings(env, config)?;
         let has_listen = settings.value_source("listen") != Some(ValueSource::DefaultValue);
         let is_single = settings.get_flag("single");
@@ -64,7 +64,7 @@ impl fmt::Display for Target {
 }
 
 /// What the variables and a configuration file say about the node on this machine.
-pub fn read_settings(env: &Env, config: Option<&Path>) -> Result<ArgMatches> {
+pub(crate) fn read_settings(env: &Env, config: Option<&Path>) -> Result<ArgMatches> {
     let serve = ServeCommand::augment_args(Command::new("serve")).mut_args(make_optional);
     let mut arguments = vec![OsString::from("serve")];
     if let Some(config) = config {

@@ -21,7 +21,7 @@ const UNUSABLE: &str = "cannot use the destination";
 
 /// Arguments of `headwater backup`.
 #[derive(Args, Clone, Debug)]
-pub struct BackupArgs {
+pub(crate) struct BackupArgs {
     /// Destination: file:///path, or an s3://, az://, gs:// or postgres:// URL. Must be empty or hold a backup
     /// of this cluster, and lie outside every cluster's store.
     ///
@@ -66,7 +66,7 @@ impl Pin for RemotePin {
 }
 
 /// Runs a backup.
-pub async fn run(args: BackupArgs, env: Env) -> Result<Exit> {
+pub(crate) async fn run(args: BackupArgs, env: Env) -> Result<Exit> {
     let client = args.admin.client(env.clone())?;
     let acquired = client.call(Method::POST, "/admin/pins", Bytes::new()).await;
     let acquired: pins::Pin = decode(&acquired.context("cannot start a backup")?)?;

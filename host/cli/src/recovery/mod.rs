@@ -1,6 +1,6 @@
 //! Commands that access a store directly, to back it up, verify it or restore a cluster from it.
 
-pub mod backup;
-pub mod restore;
+pub(crate) mod backup;
+pub(crate) mod restore;
 mod store;
-pub mod verify;
+pub(crate) mod verify;

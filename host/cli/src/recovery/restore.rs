@@ -17,7 +17,7 @@ use std::path::PathBuf;
 
 /// Arguments of `headwater restore`.
 #[derive(Args)]
-pub struct RestoreArgs {
+pub(crate) struct RestoreArgs {
     /// Store of the lost cluster, or a backup. It becomes the store of the restored cluster.
     #[arg(long, env = "HEADWATER_STORE", hide_env_values = true, value_name = "URL")]
     store: String,
@@ -58,7 +58,7 @@ pub struct RestoreArgs {
 }
 
 /// Runs the restore.
-pub async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
+pub(crate) async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
     let nested_store = data_directory_warning(&persistent_url(&args.store)?, &args.data);
     let result = restore(args, nested_store.as_deref(), env).await;
     result.map_err(|error| spare_store(error, nested_store))

@@ -8,7 +8,7 @@ use headwater_node_store::{Store, Stores, is_postgres_url};
 use url::Url;
 
 /// Accepts the URL or path of a store that several processes can share.
-pub fn persistent_url(text: &str) -> Result<String> {
+pub(crate) fn persistent_url(text: &str) -> Result<String> {
     let text = store_url(text)?;
     let is_shared = |url: Url| matches!(url.scheme(), "file" | "s3" | "az" | "gs");
     // A list of hosts is not a standard URL.
@@ -21,7 +21,7 @@ pub fn persistent_url(text: &str) -> Result<String> {
 }
 
 /// Opens a store without creating its directory.
-pub fn open_existing(text: &str, env: &Env) -> Result<Store> {
+pub(crate) fn open_existing(text: &str, env: &Env) -> Result<Store> {
     let url = persistent_url(text)?;
     let directory = Url::parse(&url).ok().filter(|url| url.scheme() == "file");
     if let Some(Ok(path)) = directory.map(|url| url.to_file_path()) {
@@ -31,7 +31,7 @@ pub fn open_existing(text: &str, env: &Env) -> Result<Store> {
 }
 
 /// Opens the store of a cluster or a backup. `wal_store` is another address for one of the cluster's WAL stores.
-pub async fn open_source(text: &str, wal_store: Option<&str>, env: &Env) -> Result<Stores> {
+pub(crate) async fn open_source(text: &str, wal_store: Option<&str>, env: &Env) -> Result<Stores> {
     let stores = Stores::from(open_existing(text, env)?);
     ensure!(!stores.main.is_wal_store().await?, "--store is a WAL store; pass the cluster's main store");
     let Some(url) = wal_store else { return Ok(stores) };

@@ -12,7 +12,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 /// Arguments of `headwater verify`.
 #[derive(Args, Clone, Debug)]
-pub struct VerifyArgs {
+pub(crate) struct VerifyArgs {
     /// A cluster's store or a backup: file:///path, or an s3://, az://, gs:// or postgres:// URL.
     #[arg(long, env = "HEADWATER_STORE", hide_env_values = true, value_name = "URL", value_parser = store::persistent_url)]
     store: String,
@@ -25,7 +25,7 @@ pub struct VerifyArgs {
 }
 
 /// Verifies a store. Fails if it is damaged.
-pub async fn run(args: VerifyArgs, env: Env) -> Result<Exit> {
+pub(crate) async fn run(args: VerifyArgs, env: Env) -> Result<Exit> {
     let stores = store::open_source(&args.store, args.wal_store.as_deref(), &env).await?;
     let report = verify(&stores, &|message| note!("{message}")).await?;
     if args.json {

@@ -1,7 +1,7 @@
 //! Runs a rehearsal in steps and formats its result, for activations, changes of nodes and `doctor --survive`.
 
-pub mod outages;
-pub mod survival;
+pub(crate) mod outages;
+pub(crate) mod survival;
 
 use crate::client::{AdminClient, decode};
 use crate::output::format::sanitize;
@@ -14,16 +14,16 @@ use http::StatusCode;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-pub enum Attempt {
+pub(crate) enum Attempt {
     Done(Value, Box<Rehearsal>),
     /// There is no verdict, but an activation may still succeed.
     Failed(anyhow::Error),
 }
 
 /// Runs the first step, or all of them. Fails if the activation would fail in the same way.
-pub async fn run(
+pub(crate) async fn run(
     client: &AdminClient,
     env: &Env,
     policy: &str,
@@ -67,7 +67,7 @@ pub async fn run(
 }
 
 /// Like [`run`] for the active policy, and fails without a result.
-pub async fn run_active(
+pub(crate) async fn run_active(
     client: &AdminClient,
     env: &Env,
     request: &RehearsalRequest,
@@ -95,7 +95,7 @@ async fn with_progress<T>(env: &Env, rehearsal: impl Future<Output = T>) -> T {
     }
 }
 
-pub fn render(rehearsal: &Rehearsal) -> String {
+pub(crate) fn render(rehearsal: &Rehearsal) -> String {
     let Rehearsal { passed, summary, regressions, lockouts, causes, warnings, gaps, caveats, .. } = rehearsal;
     let verdict = match regressions.is_empty() {
         true if *passed => "passed",

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 const MAX_REASONS: usize = 3;
 
 /// One row for each outage.
-pub fn table(outages: &[Outage]) -> Vec<String> {
+pub(crate) fn table(outages: &[Outage]) -> Vec<String> {
     if outages.is_empty() {
         return Vec::new();
     }
@@ -33,7 +33,7 @@ fn row(outage: &Outage) -> Vec<String> {
 }
 
 /// The warnings about an outage. There are none if it leaves no node, because no policy could do better.
-pub fn warnings(outage: &Outage) -> Vec<String> {
+pub(crate) fn warnings(outage: &Outage) -> Vec<String> {
     let Outage { lost, stranded, fallbacks, .. } = outage;
     let streams = plural(outage.streams, "stream");
     let mut lines = Vec::new();
@@ -51,14 +51,14 @@ pub fn warnings(outage: &Outage) -> Vec<String> {
 }
 
 /// One stranded stream for each of the first reasons.
-pub fn reasons(outage: &Outage) -> Vec<String> {
+pub(crate) fn reasons(outage: &Outage) -> Vec<String> {
     let mut seen = BTreeSet::new();
     let distinct = outage.examples.iter().filter(|example| seen.insert(example.reason.as_str()));
     distinct.take(MAX_REASONS).map(|example| format!("  {}: {}", example.input, example.reason)).collect()
 }
 
 /// The warning for an activation on probation.
-pub fn probation_warning(rehearsal: &Rehearsal) -> Option<String> {
+pub(crate) fn probation_warning(rehearsal: &Rehearsal) -> Option<String> {
     let ending = rehearsal.outages.iter().filter(|outage| outage.ends_probation);
     let lost = Vec::from_iter(ending.map(|outage| sanitize(&outage.lost)));
     if lost.is_empty() {

@@ -10,7 +10,7 @@ use headwater_node_env::Env;
 
 const ADD_A_NODE: &str = "add or label a node that the policy permits for them, or relax the policy";
 
-pub async fn problems(client: &AdminClient, env: &Env, survive: Survive) -> Vec<ClusterProblem> {
+pub(crate) async fn problems(client: &AdminClient, env: &Env, survive: Survive) -> Vec<ClusterProblem> {
     let request = RehearsalRequest { survive: Some(survive), ..RehearsalRequest::default() };
     let rehearsal = match super::run_active(client, env, &request, true).await {
         Ok(rehearsal) => rehearsal,

@@ -10,7 +10,7 @@ use std::ffi::OsString;
 
 /// Adds the settings of a file to `arguments`, and returns the definition to parse them with. Leaves other commands
 /// as they are.
-pub fn complete(env: &Env, cli: Command, arguments: &mut Vec<OsString>) -> Result<Command> {
+pub(crate) fn complete(env: &Env, cli: Command, arguments: &mut Vec<OsString>) -> Result<Command> {
     if arguments.get(1).is_none_or(|command| command != "serve") {
         return Ok(cli);
     }
@@ -32,7 +32,7 @@ fn parse_leniently(serve: &Command, arguments: &[OsString]) -> Option<ArgMatches
 }
 
 /// What the defaults of `--single` take from the environment of this process.
-pub fn platform() -> Platform {
+pub(crate) fn platform() -> Platform {
     Platform {
         secrets: Variables::read(),
         port: std::env::var_os("PORT").map(|port| port.to_string_lossy().into_owned()),

@@ -24,7 +24,7 @@ const ALIASES: [(&str, &str); 2] = [("node", "node-id"), ("labels", "label")];
 
 /// What a file adds to a command line.
 #[derive(Default)]
-pub struct FileSettings {
+pub(crate) struct FileSettings {
     pub flags: Vec<OsString>,
     /// The switches that it sets to `false`, for which there is no flag.
     pub turned_off: Vec<Id>,
@@ -32,7 +32,7 @@ pub struct FileSettings {
 
 /// The context of an error in a file's contents.
 #[derive(Debug)]
-pub struct InvalidFile {
+pub(crate) struct InvalidFile {
     path: PathBuf,
     /// The format in which the file asks to have errors.
     pub log_format: Option<String>,
@@ -45,7 +45,7 @@ impl fmt::Display for InvalidFile {
 }
 
 /// Reads the settings of the file that `given` names, except those that a flag or variable overrides.
-pub fn read(env: &Env, serve: &Command, given: &ArgMatches) -> Result<FileSettings> {
+pub(crate) fn read(env: &Env, serve: &Command, given: &ArgMatches) -> Result<FileSettings> {
     let mut added = FileSettings::default();
     let Some(file) = given.get_one::<PathBuf>("config") else { return Ok(added) };
     let is_overridden = |arg: &Arg| {

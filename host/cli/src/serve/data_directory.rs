@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 const NAME: &str = "headwater-data";
 
 /// The working directory of our image is writable. In other images, a user can often write only to `/tmp`.
-pub fn default() -> PathBuf {
+pub(crate) fn default() -> PathBuf {
     if obstacle().is_some() { std::env::temp_dir().join(NAME) } else { PathBuf::from(NAME) }
 }
 
 /// The data directory of a node that has the variables and the working directory of this process.
-pub fn of_local_node(env: &Env) -> Option<PathBuf> {
+pub(crate) fn of_local_node(env: &Env) -> Option<PathBuf> {
     let config = std::env::var_os("HEADWATER_CONFIG").map(PathBuf::from);
     let settings = crate::probe::read_settings(env, config.as_deref()).ok()?;
     Some(settings.get_one("data").cloned().unwrap_or_else(default))
@@ -28,7 +28,7 @@ fn obstacle() -> Option<ErrorKind> {
 }
 
 /// Describes the fallback to a temporary directory, if these settings use it.
-pub fn fallback(settings: &Settings) -> Option<TemporaryData> {
+pub(crate) fn fallback(settings: &Settings) -> Option<TemporaryData> {
     if settings.explicit.data {
         return None;
     }
@@ -46,7 +46,7 @@ pub fn fallback(settings: &Settings) -> Option<TemporaryData> {
 }
 
 /// Adds the remedy if `error` says that the data directory cannot be written.
-pub fn explain(error: anyhow::Error, data: &Path, fallback: Option<TemporaryData>) -> anyhow::Error {
+pub(crate) fn explain(error: anyhow::Error, data: &Path, fallback: Option<TemporaryData>) -> anyhow::Error {
     let Some(NodeError::Dir(DirError::Io { error: cause, .. })) = error.downcast_ref() else { return error };
     let remedy = match (fallback, cause.kind()) {
         (Some(fallback), _) => fallback.remedy,
@@ -74,7 +74,7 @@ fn mount_point(data: &Path) -> PathBuf {
 }
 
 /// The absolute form of a path, or the path itself if the working directory is gone.
-pub fn absolute(path: &Path) -> PathBuf {
+pub(crate) fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 

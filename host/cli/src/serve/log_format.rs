@@ -13,7 +13,7 @@ const FLAG: &str = "--log-format";
 ///
 /// `arguments` have been completed from the configuration file, unless that has failed with `error`. They are not
 /// parsed with clap, because its errors need the format too.
-pub fn select(arguments: &[OsString], error: Option<&anyhow::Error>) -> bool {
+pub(crate) fn select(arguments: &[OsString], error: Option<&anyhow::Error>) -> bool {
     if arguments.get(1).is_none_or(|command| command != "serve") {
         return false;
     }

@@ -1,9 +1,9 @@
 //! `headwater serve`: runs a node.
 
-pub mod arguments;
-pub mod config_file;
-pub mod data_directory;
-pub mod log_format;
+pub(crate) mod arguments;
+pub(crate) mod config_file;
+pub(crate) mod data_directory;
+pub(crate) mod log_format;
 
 use crate::output::out;
 use crate::shutdown::{handle_signals, stdin_closed};
@@ -17,7 +17,7 @@ use std::path::PathBuf;
 
 /// Arguments of `headwater serve`.
 #[derive(Args)]
-pub struct ServeCommand {
+pub(crate) struct ServeCommand {
     #[command(flatten)]
     settings: Settings,
     /// TOML file whose keys are these flags, such as node-id = 1. Flags and variables take precedence.
@@ -26,7 +26,10 @@ pub struct ServeCommand {
 }
 
 /// Runs a node until it is signalled or loses its session.
-pub async fn run(ServeCommand { mut settings, config: _ }: ServeCommand, env: Env) -> anyhow::Result<Exit> {
+pub(crate) async fn run(
+    ServeCommand { mut settings, config: _ }: ServeCommand,
+    env: Env,
+) -> anyhow::Result<Exit> {
     settings.secrets = secret::Variables::read();
     settings.temporary_data = data_directory::fallback(&settings);
     settings.check().inspect_err(|_| variables::print(&variables::all()))?;

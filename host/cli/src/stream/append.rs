@@ -12,7 +12,11 @@ use std::path::PathBuf;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// Reads the record from the argument, a file or stdin.
-pub async fn read_record(data: Option<String>, file: Option<PathBuf>, close: bool) -> anyhow::Result<Bytes> {
+pub(crate) async fn read_record(
+    data: Option<String>,
+    file: Option<PathBuf>,
+    close: bool,
+) -> anyhow::Result<Bytes> {
     if let Some(data) = data {
         return Ok(data.into());
     }
@@ -33,14 +37,14 @@ pub async fn read_record(data: Option<String>, file: Option<PathBuf>, close: boo
 
 /// Opens a file, or stdin.
 #[allow(clippy::disallowed_methods, reason = "`Disk` cannot stream from a pipe or a read-only file")]
-pub async fn open(file: Option<PathBuf>) -> anyhow::Result<Box<dyn AsyncRead + Unpin>> {
+pub(crate) async fn open(file: Option<PathBuf>) -> anyhow::Result<Box<dyn AsyncRead + Unpin>> {
     let Some(file) = file else { return Ok(Box::new(tokio::io::stdin())) };
     let opened = tokio::fs::File::open(&file).await;
     Ok(Box::new(opened.with_context(|| format!("cannot read {}", file.display()))?))
 }
 
 /// Appends one record. Uses no producer, because a script that calls this in a loop would reach their limit.
-pub async fn append(
+pub(crate) async fn append(
     mut stream: Stream,
     mut body: Bytes,
     content_type: Option<String>,
@@ -75,7 +79,7 @@ pub async fn append(
     Ok(())
 }
 
-pub async fn resolve_content_type(stream: &Stream, given: Option<String>) -> anyhow::Result<String> {
+pub(crate) async fn resolve_content_type(stream: &Stream, given: Option<String>) -> anyhow::Result<String> {
     if let Some(content_type) = given {
         return Ok(content_type);
     }

@@ -25,7 +25,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(600);
 const RENEWALS_PER_LIMIT: u32 = 4;
 
 /// Appends each line exactly once. A pipe cannot be reread, so this retries as an idempotent producer.
-pub async fn append_lines(
+pub(crate) async fn append_lines(
     env: &Env,
     stream: Stream,
     file: Option<PathBuf>,

@@ -12,11 +12,11 @@ use headwater_node_metadata::MAX_CLOSE_AFTER;
 use std::path::PathBuf;
 use std::time::Duration;
 
-pub const DEFAULT_URL: &str = "http://127.0.0.1:4437";
+pub(crate) const DEFAULT_URL: &str = "http://127.0.0.1:4437";
 
 /// The node to connect to.
 #[derive(Args, Clone, Debug)]
-pub struct UrlArgs {
+pub(crate) struct UrlArgs {
     /// URL or HOST:PORT of any node in the cluster.
     #[arg(long, env = "HEADWATER_URL", value_name = "URL", default_value = DEFAULT_URL)]
     pub url: String,
@@ -26,7 +26,7 @@ pub struct UrlArgs {
 
 /// Stream commands.
 #[derive(Subcommand, Clone, Debug)]
-pub enum StreamCommand {
+pub(crate) enum StreamCommand {
     /// Create a stream. Succeeds if it already exists with the same settings.
     Create {
         /// Stream name, or its full URL.
@@ -187,11 +187,11 @@ impl From<Reason> for CloseReason {
     }
 }
 
-pub fn parse_ttl(text: &str) -> Result<u64, String> {
+pub(crate) fn parse_ttl(text: &str) -> Result<u64, String> {
     parse_seconds("TTL", text)
 }
 
-pub fn parse_close_after(text: &str) -> Result<u64, String> {
+pub(crate) fn parse_close_after(text: &str) -> Result<u64, String> {
     let seconds = parse_seconds("the limit", text)?;
     if seconds > MAX_CLOSE_AFTER {
         return Err("the limit must be at most 365 days".to_owned());

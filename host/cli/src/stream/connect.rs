@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-pub fn connect(env: &Env, url: &str, credentials: &Credentials) -> anyhow::Result<Client> {
+pub(crate) fn connect(env: &Env, url: &str, credentials: &Credentials) -> anyhow::Result<Client> {
     let builder = builder(env, url, &credentials.ca, credentials.token(env)?)?.on_retry(|error, left| {
         note!("{}: retrying for up to {} s", sanitize(&error.to_string()), left.as_secs())
     });
@@ -17,7 +17,7 @@ pub fn connect(env: &Env, url: &str, credentials: &Credentials) -> anyhow::Resul
 }
 
 /// Every request of a command carries the same request ID, so it can be traced through all nodes' logs.
-pub fn builder(env: &Env, url: &str, ca: &CaArgs, token: Token) -> anyhow::Result<Builder> {
+pub(crate) fn builder(env: &Env, url: &str, ca: &CaArgs, token: Token) -> anyhow::Result<Builder> {
     Ok(Client::builder(url)
         .env(env.clone())
         .roots(ca.roots(env)?)
@@ -27,7 +27,7 @@ pub fn builder(env: &Env, url: &str, ca: &CaArgs, token: Token) -> anyhow::Resul
 }
 
 /// Repeats an idempotent request for as long as an outage lasts. The client gives up at once without a quorum.
-pub async fn retry_outages<T, F>(env: &Env, request: impl Fn() -> F) -> Result<T, Error>
+pub(crate) async fn retry_outages<T, F>(env: &Env, request: impl Fn() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,
 {

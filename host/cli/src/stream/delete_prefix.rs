@@ -23,7 +23,7 @@ const CONCURRENCY: usize = 64;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 const EXAMPLES: usize = 5;
 
-pub async fn run(
+pub(crate) async fn run(
     env: &Env,
     prefix: &str,
     is_confirmed: bool,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// The flags that replace `--offset`.
 #[derive(Args, Clone, Debug)]
-pub struct HistoryArgs {
+pub(crate) struct HistoryArgs {
     /// Start with the last N messages of a JSON stream, or lines of a text stream.
     #[arg(short = 'n', long, value_name = "N", conflicts_with = "offset")]
     last: Option<u64>,
@@ -26,14 +26,14 @@ enum Since {
 }
 
 /// Where a command begins to read.
-pub enum Start {
+pub(crate) enum Start {
     Offset(String),
     History(History),
 }
 
 impl HistoryArgs {
     /// The start that the flags select, or else `offset`.
-    pub fn start(self, offset: String, env: &Env) -> Start {
+    pub(crate) fn start(self, offset: String, env: &Env) -> Start {
         let since = self.since.map(|since| match since {
             Since::Ago(age) => env.now_ms().saturating_sub(age.as_millis().try_into().unwrap_or(u64::MAX)),
             Since::At(ms) => ms,

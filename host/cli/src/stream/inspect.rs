@@ -5,7 +5,7 @@ use crate::secrets;
 use headwater_client::{Expiry, Stream};
 use serde_json::{Value, json};
 
-pub async fn head(stream: &Stream, as_json: bool) -> anyhow::Result<()> {
+pub(crate) async fn head(stream: &Stream, as_json: bool) -> anyhow::Result<()> {
     let metadata = stream.head().await?;
     let expiry = match metadata.expiry {
         Expiry::Ttl(seconds) => Some(("ttl", json!(seconds.to_string()))),

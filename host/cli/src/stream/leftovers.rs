@@ -23,7 +23,7 @@ const NAMED: usize = 20;
 
 /// The admin API to ask.
 #[derive(Args, Clone, Debug)]
-pub struct LeftoverArgs {
+pub(crate) struct LeftoverArgs {
     /// With --prefix, the admin API that lists the tokens, defaults and quotas left under it.
     /// Defaults to `http://127.0.0.1:4537` if --url has its default.
     #[arg(long, env = "HEADWATER_ADMIN_URL", value_name = "URL")]
@@ -34,7 +34,7 @@ pub struct LeftoverArgs {
 }
 
 /// Never fails, because the streams are deleted by now.
-pub async fn report(env: &Env, prefix: &str, node_url: &str, ca: &CaArgs, args: LeftoverArgs) {
+pub(crate) async fn report(env: &Env, prefix: &str, node_url: &str, ca: &CaArgs, args: LeftoverArgs) {
     // The default admin API may belong to another cluster than a node that the user named.
     let default = (node_url == super::args::DEFAULT_URL).then(|| DEFAULT_ADMIN_URL.to_owned());
     let Some(url) = args.admin.or(default) else {

@@ -6,7 +6,7 @@ use headwater_client::{CloseReason, Closure, CreateOptions, Expiry, Stream};
 use headwater_node_env::Env;
 use headwater_node_protocol::time;
 
-pub async fn create(
+pub(crate) async fn create(
     stream: &Stream,
     env: &Env,
     name: &str,
@@ -33,27 +33,27 @@ pub async fn create(
 }
 
 /// Checks the name of a new stream.
-pub fn check_name(name: &str) -> anyhow::Result<()> {
+pub(crate) fn check_name(name: &str) -> anyhow::Result<()> {
     if name.split('/').any(|part| matches!(part, "." | "..")) {
         bail!("invalid stream name `{name}`: most HTTP clients remove `.` and `..` segments");
     }
     Ok(())
 }
 
-pub async fn renew(stream: &Stream) -> anyhow::Result<()> {
+pub(crate) async fn renew(stream: &Stream) -> anyhow::Result<()> {
     stream.renew().await?;
     note!("renewed {}", paths::display(&stream.url()));
     Ok(())
 }
 
-pub async fn close(stream: &Stream, reason: Option<CloseReason>) -> anyhow::Result<()> {
+pub(crate) async fn close(stream: &Stream, reason: Option<CloseReason>) -> anyhow::Result<()> {
     let closure = stream.close_with(reason.clone()).await?;
     report_closure(reason, closure);
     Ok(())
 }
 
 /// Prints how a stream has ended, and warns if that was not for the given `reason`.
-pub fn report_closure(reason: Option<CloseReason>, closure: Closure) {
+pub(crate) fn report_closure(reason: Option<CloseReason>, closure: Closure) {
     note!("next offset {}; {}", closure.next_offset, describe_closure(closure.reason.as_ref()));
     match (reason, closure.reason) {
         (Some(_), None) => {
@@ -68,14 +68,14 @@ pub fn report_closure(reason: Option<CloseReason>, closure: Closure) {
     }
 }
 
-pub fn describe_closure(reason: Option<&CloseReason>) -> String {
+pub(crate) fn describe_closure(reason: Option<&CloseReason>) -> String {
     match reason {
         Some(reason) => format!("the stream is closed ({reason})"),
         None => "the stream is closed".to_owned(),
     }
 }
 
-pub async fn delete(stream: &Stream) -> anyhow::Result<()> {
+pub(crate) async fn delete(stream: &Stream) -> anyhow::Result<()> {
     stream.delete().await?;
     note!("deleted {}", paths::display(&stream.url()));
     Ok(())

@@ -12,7 +12,7 @@ const BUFFER_BYTES: usize = 512 << 10;
 /// How long a cutoff waits for the rest of a line.
 const LINE_GRACE: Duration = Duration::from_millis(200);
 
-pub struct Lines<R> {
+pub(crate) struct Lines<R> {
     env: Env,
     input: BufReader<R>,
     json: bool,
@@ -23,13 +23,13 @@ pub struct Lines<R> {
 
 impl<R: AsyncRead + Unpin> Lines<R> {
     /// `cutoff` ends the input early, after the line that is being read.
-    pub fn new(env: Env, input: R, json: bool, cutoff: CancellationToken) -> Self {
+    pub(crate) fn new(env: Env, input: R, json: bool, cutoff: CancellationToken) -> Self {
         let input = BufReader::with_capacity(BUFFER_BYTES, input);
         Lines { env, input, json, cutoff, number: 0, line: Vec::new() }
     }
 
     /// The next record and its line number. For JSON, blank lines are skipped.
-    pub async fn next(&mut self) -> Result<Option<(u64, &[u8])>> {
+    pub(crate) async fn next(&mut self) -> Result<Option<(u64, &[u8])>> {
         loop {
             self.line.clear();
             if !self.cutoff.is_cancelled() {
@@ -69,7 +69,7 @@ impl<R: AsyncRead + Unpin> Lines<R> {
 }
 
 /// JSON input without its byte order mark.
-pub fn json_text(input: &[u8]) -> Result<&[u8]> {
+pub(crate) fn json_text(input: &[u8]) -> Result<&[u8]> {
     ensure!(!is_utf16(input), "the input is UTF-16; save it as UTF-8");
     Ok(strip_bom(input))
 }

@@ -14,7 +14,7 @@ use std::fmt::Display;
 
 /// Arguments of `headwater ls`.
 #[derive(Args, Clone, Debug)]
-pub struct ListArgs {
+pub(crate) struct ListArgs {
     /// List only names with this prefix.
     #[arg(default_value = "", value_parser = crate::address::stream_path)]
     prefix: String,
@@ -40,7 +40,10 @@ struct Layout {
     reverse: bool,
 }
 
-pub async fn run(ListArgs { prefix, long, state, reverse, api }: ListArgs, env: Env) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    ListArgs { prefix, long, state, reverse, api }: ListArgs,
+    env: Env,
+) -> anyhow::Result<()> {
     let prefix = paths::stream(&prefix);
     let layout = Layout { as_json: api.json(), long, state, reverse };
     match api.connect(env)? {

@@ -3,7 +3,7 @@
 mod append;
 mod append_lines;
 mod args;
-pub mod connect;
+pub(crate) mod connect;
 mod delete_prefix;
 mod history;
 mod inspect;
@@ -15,7 +15,7 @@ mod read;
 mod run;
 mod signals;
 
-pub use args::StreamCommand;
+pub(crate) use args::StreamCommand;
 
 use crate::address::locate_stream;
 use crate::{paths, remedy};
@@ -24,7 +24,7 @@ use headwater_node_env::Env;
 use std::process::ExitCode;
 
 /// Runs a stream command.
-pub async fn run(command: StreamCommand, env: Env) -> anyhow::Result<ExitCode> {
+pub(crate) async fn run(command: StreamCommand, env: Env) -> anyhow::Result<ExitCode> {
     dispatch(command, env).await.map_err(remedy::stream)
 }
 

@@ -18,7 +18,7 @@ const FIRST_POLL: Duration = Duration::from_millis(100);
 const LAST_POLL: Duration = Duration::from_secs(1);
 
 /// Why a command has stopped printing.
-pub enum Ending {
+pub(crate) enum Ending {
     /// It reached the end, where the stream has this close reason.
     Stream(Option<CloseReason>),
     StdoutClosed,
@@ -26,7 +26,7 @@ pub enum Ending {
 
 impl Ending {
     /// The status of `tail --exit-status`. All commands use 1 and 2 for their own errors.
-    pub fn exit_status(&self) -> u8 {
+    pub(crate) fn exit_status(&self) -> u8 {
         match self {
             Ending::Stream(None) => 0,
             Ending::Stream(Some(CloseReason::Failed)) => 3,
@@ -40,7 +40,7 @@ impl Ending {
 }
 
 /// Prints a stream from `start` to its current tail. A history can end earlier, at `before`.
-pub async fn read(stream: &Stream, start: Start, before: Option<String>) -> anyhow::Result<()> {
+pub(crate) async fn read(stream: &Stream, start: Start, before: Option<String>) -> anyhow::Result<()> {
     let reader = match start {
         Start::Offset(offset) => stream.read(&offset),
         Start::History(mut history) => {
@@ -56,7 +56,7 @@ pub async fn read(stream: &Stream, start: Start, before: Option<String>) -> anyh
 }
 
 /// Prints a stream from `start` until the stream or stdout is closed.
-pub async fn tail(env: &Env, stream: &Stream, start: Start, wait: bool) -> anyhow::Result<Ending> {
+pub(crate) async fn tail(env: &Env, stream: &Stream, start: Start, wait: bool) -> anyhow::Result<Ending> {
     let resume_offset = Arc::new(Mutex::new(String::new()));
     let reader = async {
         let is_new = wait && wait_for_stream(env, stream).await?;

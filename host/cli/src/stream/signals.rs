@@ -12,15 +12,15 @@ use tokio::signal::unix::{self, SignalKind};
 use tokio::sync::{mpsc, watch};
 
 /// The signals that ask a command to stop.
-pub const STOP_SIGNALS: [Signal; 3] = [Signal::INT, Signal::TERM, Signal::HUP];
+pub(crate) const STOP_SIGNALS: [Signal; 3] = [Signal::INT, Signal::TERM, Signal::HUP];
 /// How long a command that was asked to stop waits for its data to be stored.
-pub const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time in which a signal to several processes reaches all of them.
-pub const DELIVERY_TIME: Duration = Duration::from_millis(50);
+pub(crate) const DELIVERY_TIME: Duration = Duration::from_millis(50);
 
 /// Whether this process was asked to stop.
 #[derive(Clone)]
-pub struct Stop {
+pub(crate) struct Stop {
     env: Env,
     state: watch::Sender<State>,
 }
@@ -33,7 +33,7 @@ struct State {
 
 impl Stop {
     /// Handles `signals` from now on. The channel gets each of them, without duplicates.
-    pub fn listen(env: &Env, signals: &[Signal]) -> Result<(Stop, mpsc::Receiver<Signal>)> {
+    pub(crate) fn listen(env: &Env, signals: &[Signal]) -> Result<(Stop, mpsc::Receiver<Signal>)> {
         let mut sources = Vec::new();
         for &signal in signals {
             let kind = SignalKind::from_raw(signal.as_raw());
@@ -69,31 +69,31 @@ impl Stop {
     }
 
     /// Resolves with the first stop signal.
-    pub async fn requested(&self) -> Signal {
+    pub(crate) async fn requested(&self) -> Signal {
         let _ = self.state.subscribe().wait_for(|state| state.first.is_some()).await;
         self.state.borrow().first.expect("a signal is never cleared")
     }
 
     /// Resolves at the second SIGINT or SIGTERM.
-    pub async fn repeated(&self) {
+    pub(crate) async fn repeated(&self) {
         let _ = self.state.subscribe().wait_for(|state| state.is_repeated).await;
     }
 
     /// The first stop signal, if any. Waits briefly, because a signal's effect on another process can show first.
-    pub async fn signal(&self) -> Option<Signal> {
+    pub(crate) async fn signal(&self) -> Option<Signal> {
         self.env.timeout(DELIVERY_TIME, self.requested()).await
     }
 }
 
 /// The exit status by which shells report a signal.
-pub fn exit_status(signal: i32) -> u8 {
+pub(crate) fn exit_status(signal: i32) -> u8 {
     128 + signal as u8
 }
 
 /// Ends this process by a signal that it has handled. After an ordinary exit, Ctrl-C would not end a calling script.
 ///
 /// tokio cannot remove a handler, but an exec does. Returns the equivalent status if there is no shell.
-pub fn exit_by(signal: Signal) -> ExitCode {
+pub(crate) fn exit_by(signal: Signal) -> ExitCode {
     let number = signal.as_raw();
     let status = exit_status(number);
     headwater_node_env::stderr::flush();
@@ -105,7 +105,7 @@ pub fn exit_by(signal: Signal) -> ExitCode {
 
 /// Whether this process was started with `signal` ignored, as by `nohup`. A handler would undo that.
 #[allow(clippy::disallowed_methods, reason = "/proc is not on the disk")]
-pub fn is_ignored(signal: Signal) -> bool {
+pub(crate) fn is_ignored(signal: Signal) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     match mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()) {

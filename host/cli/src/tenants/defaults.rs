@@ -16,7 +16,7 @@ use serde_json::Value;
 const PATH: &str = "/admin/defaults";
 
 #[derive(Args)]
-pub struct DefaultsArgs {
+pub(crate) struct DefaultsArgs {
     #[command(subcommand)]
     command: DefaultsCommand,
     #[command(flatten)]
@@ -70,7 +70,7 @@ struct SetArgs {
     forever: bool,
 }
 
-pub async fn run(DefaultsArgs { command, admin }: DefaultsArgs, env: Env) -> anyhow::Result<Exit> {
+pub(crate) async fn run(DefaultsArgs { command, admin }: DefaultsArgs, env: Env) -> anyhow::Result<Exit> {
     let client = admin.client(env)?;
     let (body, shown) = match command {
         DefaultsCommand::Set(args) => {

@@ -11,7 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 const PATH: &str = "/admin/erasure";
 
 #[derive(Args, Clone, Debug)]
-pub struct ErasureArgs {
+pub(crate) struct ErasureArgs {
     /// Set the deadline, from 24h to 365d. A longer one copies less live data. Requires cluster version 18.
     #[arg(long, value_name = "TIME")]
     deadline: Option<String>,
@@ -19,7 +19,7 @@ pub struct ErasureArgs {
     admin: AdminFlags,
 }
 
-pub async fn run(ErasureArgs { deadline, admin }: ErasureArgs, env: Env) -> anyhow::Result<Exit> {
+pub(crate) async fn run(ErasureArgs { deadline, admin }: ErasureArgs, env: Env) -> anyhow::Result<Exit> {
     let client = admin.client(env)?;
     let body = match deadline {
         Some(deadline) => {

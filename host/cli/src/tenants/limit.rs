@@ -6,32 +6,32 @@ use std::fmt::Display;
 
 /// The value of a flag. Empty for `none`.
 #[derive(Clone)]
-pub struct Limit<T>(Option<T>);
+pub(crate) struct Limit<T>(Option<T>);
 
 fn parse<T>(text: &str, parse_value: fn(&str) -> Result<T, String>) -> Result<Limit<T>, String> {
     if text == "none" { Ok(Limit(None)) } else { parse_value(text).map(Some).map(Limit) }
 }
 
 /// Leaves it to the server to check the time.
-pub fn time(text: &str) -> Result<Limit<String>, String> {
+pub(crate) fn time(text: &str) -> Result<Limit<String>, String> {
     parse(text, |text| Ok(text.to_owned()))
 }
 
-pub fn size(text: &str) -> Result<Limit<u64>, String> {
+pub(crate) fn size(text: &str) -> Result<Limit<u64>, String> {
     parse(text, values::size)
 }
 
-pub fn count(text: &str) -> Result<Limit<u64>, String> {
+pub(crate) fn count(text: &str) -> Result<Limit<u64>, String> {
     parse(text, |text| text.parse().map_err(|_| "expected a whole number, or `none`".to_owned()))
 }
 
 /// The settings that a command has left as they were.
 #[derive(Default)]
-pub struct Kept(Vec<String>);
+pub(crate) struct Kept(Vec<String>);
 
 impl Kept {
     /// The limit that `flag` gives or, if it is omitted, the current one.
-    pub fn merge<T: Display>(
+    pub(crate) fn merge<T: Display>(
         &mut self,
         flag: &str,
         given: Option<Limit<T>>,
@@ -44,11 +44,11 @@ impl Kept {
         current.inspect(|limit| self.add(format!("{flag} {limit}")))
     }
 
-    pub fn add(&mut self, setting: String) {
+    pub(crate) fn add(&mut self, setting: String) {
         self.0.push(setting);
     }
 
-    pub fn print(&self) {
+    pub(crate) fn print(&self) {
         if !self.0.is_empty() {
             note!("kept {}", sanitize(&self.0.join(", ")));
         }

@@ -1,8 +1,8 @@
 //! Commands that limit, measure and erase the data of tenants.
 
-pub mod defaults;
-pub mod erasure;
+pub(crate) mod defaults;
+pub(crate) mod erasure;
 mod limit;
-pub mod purge;
-pub mod quota;
-pub mod usage;
+pub(crate) mod purge;
+pub(crate) mod quota;
+pub(crate) mod usage;

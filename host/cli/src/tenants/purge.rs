@@ -20,7 +20,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Args, Clone, Debug)]
-pub struct PurgeArgs {
+pub(crate) struct PurgeArgs {
     /// Show progress until the data is gone. Exits with 1 if the same cause holds the purge up for 30 seconds,
     /// or if a bucket with versioning may keep the data.
     #[arg(long)]
@@ -29,7 +29,7 @@ pub struct PurgeArgs {
     admin: AdminFlags,
 }
 
-pub async fn run(PurgeArgs { wait, admin }: PurgeArgs, env: Env) -> anyhow::Result<Exit> {
+pub(crate) async fn run(PurgeArgs { wait, admin }: PurgeArgs, env: Env) -> anyhow::Result<Exit> {
     let client = admin.client(env.clone())?;
     let body = client.submit(PATH, &PurgeRequest::default()).await?;
     let body = if wait { wait_until_done(&client, &env, body).await? } else { body };

@@ -15,7 +15,7 @@ use serde_json::Value;
 const PATH: &str = "/admin/quotas";
 
 #[derive(Args)]
-pub struct QuotaArgs {
+pub(crate) struct QuotaArgs {
     #[command(subcommand)]
     command: QuotaCommand,
     #[command(flatten)]
@@ -58,7 +58,7 @@ struct SetArgs {
     live_readers: Option<Limit<u64>>,
 }
 
-pub async fn run(QuotaArgs { command, admin }: QuotaArgs, env: Env) -> anyhow::Result<Exit> {
+pub(crate) async fn run(QuotaArgs { command, admin }: QuotaArgs, env: Env) -> anyhow::Result<Exit> {
     let client = admin.client(env)?;
     let (body, shown) = match command {
         QuotaCommand::Set(args) => set(&client, args).await?,

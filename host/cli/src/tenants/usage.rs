@@ -12,7 +12,7 @@ use headwater_node_admin_api::tenants::{MAX_LIMIT, UsageQuery};
 use headwater_node_env::Env;
 
 #[derive(Args)]
-pub struct UsageArgs {
+pub(crate) struct UsageArgs {
     /// Path prefix, such as /tenants/. Matches whole segments.
     #[arg(default_value = "/", value_parser = crate::address::stream_path)]
     prefix: String,
@@ -23,7 +23,7 @@ pub struct UsageArgs {
     api: AnyApiFlags,
 }
 
-pub async fn run(UsageArgs { prefix, total, api }: UsageArgs, env: Env) -> anyhow::Result<Exit> {
+pub(crate) async fn run(UsageArgs { prefix, total, api }: UsageArgs, env: Env) -> anyhow::Result<Exit> {
     let prefix = paths::stream(&prefix);
     let as_json = api.json();
     let api = api.connect(env)?;

@@ -118,7 +118,7 @@ impl Erasures {
 }
 
 /// Runs until cancelled.
-pub async fn run(controller: Arc<Controller>, streams: Streams) {
+pub(crate) async fn run(controller: Arc<Controller>, streams: Streams) {
     let env = &controller.env;
     let erasures = &controller.erasures;
     let mut sizes = ObjectSizes::default();

@@ -44,13 +44,6 @@ pub struct Plan {
     pub(crate) missing: Vec<NodeId>,
 }
 
-impl Plan {
-    /// The transfers without their decisions.
-    pub fn into_moves(self) -> Vec<Move> {
-        self.steps.into_iter().map(|step| step.transfer).collect()
-    }
-}
-
 /// A transfer and the decision behind it.
 #[derive(Debug)]
 pub struct Step {

@@ -38,7 +38,7 @@ pub(super) struct Unit<'a> {
 }
 
 impl<'a> Unit<'a> {
-    pub fn push(&mut self, stream: &'a Stream, node: NodeId, options: &Options<'_>) {
+    pub(crate) fn push(&mut self, stream: &'a Stream, node: NodeId, options: &Options<'_>) {
         let work = options.busy.get(&stream.id).copied().unwrap_or_default();
         let traffic = options.traffic.streams.get(&stream.id);
         if let Some(traffic) = traffic {
@@ -50,19 +50,19 @@ impl<'a> Unit<'a> {
     }
 
     /// The load that it puts on its node.
-    pub fn cost(&self) -> f64 {
+    pub(crate) fn cost(&self) -> f64 {
         let work: f64 = self.members.iter().map(|it| it.work.cost() as f64).sum();
         work.max(self.traffic.total.cost())
     }
 
     /// The node at which most of its appends arrive, if there is one.
-    pub fn writer(&self) -> Option<NodeId> {
+    pub(crate) fn writer(&self) -> Option<NodeId> {
         let majority = self.traffic.via.iter().find(|(_, it)| it.appends * 2.0 > self.traffic.total.appends);
         majority.map(|(node, _)| *node)
     }
 
     /// The positions of the members that are planned to be on `node`.
-    pub fn on(&self, node: NodeId) -> Vec<usize> {
+    pub(crate) fn on(&self, node: NodeId) -> Vec<usize> {
         (0..self.members.len()).filter(|at| self.members[*at].node == node).collect()
     }
 
@@ -80,7 +80,7 @@ pub(super) struct Projection {
 }
 
 impl Projection {
-    pub fn new(
+    pub(crate) fn new(
         view: &View,
         placement: &dyn Placement,
         options: &Options<'_>,
@@ -103,32 +103,32 @@ impl Projection {
         Projection { candidates: projected_candidates(view), contexts, has_traffic: inputs.traffic }
     }
 
-    pub fn candidate(&self, node: NodeId) -> Option<&Candidate> {
+    pub(crate) fn candidate(&self, node: NodeId) -> Option<&Candidate> {
         self.candidates.iter().find(|it| it.id == node)
     }
 
     /// The node with most of a unit's streams. Candidates come first.
-    pub fn home(&self, unit: &Unit<'_>) -> NodeId {
+    pub(crate) fn home(&self, unit: &Unit<'_>) -> NodeId {
         let rank = |node: &NodeId| (self.candidate(*node).is_none(), Reverse(unit.on(*node).len()));
         unit.nodes().into_iter().min_by_key(rank).expect("a unit has members")
     }
 
     /// A candidate's load per slot.
-    pub fn load(&self, node: &Candidate) -> f64 {
+    pub(crate) fn load(&self, node: &Candidate) -> f64 {
         let measured = self.contexts.iter().find(|it| it.id == node.id).and_then(|it| it.load);
         let load = node.load.unwrap_or_default().load;
         let reported = StreamLoad { appends: load.appends, bytes: load.bytes }.cost() as f64;
         measured.map_or(reported, |it| it.cost()) / f64::from(node.slots)
     }
 
-    pub fn without(&self, unit: &Unit<'_>) -> Projection {
+    pub(crate) fn without(&self, unit: &Unit<'_>) -> Projection {
         let mut nodes = self.clone();
         nodes.shift(unit, false);
         nodes
     }
 
     /// Moves the members at these positions.
-    pub fn relocate(&mut self, unit: &mut Unit<'_>, members: &[usize], target: NodeId) {
+    pub(crate) fn relocate(&mut self, unit: &mut Unit<'_>, members: &[usize], target: NodeId) {
         self.shift(unit, false);
         members.iter().for_each(|at| unit.members[*at].node = target);
         self.shift(unit, true);
@@ -160,7 +160,7 @@ impl Projection {
     }
 
     /// The context of one of a unit's streams. The unit must have been removed.
-    pub fn context(&self, unit: &Unit<'_>, own: Option<&Traffic>, home: Option<NodeId>) -> Context {
+    pub(crate) fn context(&self, unit: &Unit<'_>, own: Option<&Traffic>, home: Option<NodeId>) -> Context {
         let group = unit.group.clone().map(|prefix| Group {
             prefix,
             streams: unit.members.len() as u64,

@@ -23,13 +23,13 @@ type Gain = (i64, i64);
 pub(super) struct Tenants<'a>(BTreeMap<(usize, &'a str, NodeId), i64>);
 
 impl<'a> Tenants<'a> {
-    pub fn add(&mut self, name: &'a str, node: NodeId, streams: i64) {
+    pub(crate) fn add(&mut self, name: &'a str, node: NodeId, streams: i64) {
         for level in 0..LEVELS {
             *self.0.entry((level, tenant(name, level), node)).or_default() += streams;
         }
     }
 
-    pub fn transfer(&mut self, name: &'a str, source: NodeId, target: NodeId) {
+    pub(crate) fn transfer(&mut self, name: &'a str, source: NodeId, target: NodeId) {
         self.add(name, source, -1);
         self.add(name, target, 1);
     }
@@ -60,7 +60,7 @@ pub(super) struct Queue<'a> {
 
 impl<'a> Queue<'a> {
     /// Items must be pushed in ascending order, and before the first [`Queue::pop`].
-    pub fn push(&mut self, name: &'a str, item: usize) {
+    pub(crate) fn push(&mut self, name: &'a str, item: usize) {
         let mut queue = self;
         for level in 0..LEVELS {
             queue = &mut queue.tenants.entry(tenant(name, level)).or_insert((item, Queue::default())).1;
@@ -69,7 +69,12 @@ impl<'a> Queue<'a> {
     }
 
     /// Takes an item of the tenant that gains most from a move to `target`.
-    pub fn pop(&mut self, counts: &Tenants<'a>, source: &Candidate, target: &Candidate) -> Option<usize> {
+    pub(crate) fn pop(
+        &mut self,
+        counts: &Tenants<'a>,
+        source: &Candidate,
+        target: &Candidate,
+    ) -> Option<usize> {
         self.pop_at(0, target.id, &|level, tenant| counts.gain(level, tenant, source, target))
     }
 

@@ -13,12 +13,12 @@ const WINDOW: Duration = Duration::from_secs(60);
 pub(super) struct FaultLimit(VecDeque<(Duration, u64)>);
 
 impl FaultLimit {
-    pub fn new(now: Duration, count: u64) -> FaultLimit {
+    pub(crate) fn new(now: Duration, count: u64) -> FaultLimit {
         FaultLimit(VecDeque::from([(now, count)]))
     }
 
     /// Takes a sample, and returns the rollback if it is due.
-    pub fn check(&mut self, controller: &Controller, active: &Active) -> Option<Command> {
+    pub(crate) fn check(&mut self, controller: &Controller, active: &Active) -> Option<Command> {
         let Active { policy, index, .. } = *active;
         let faults = self.sample(controller.env.clock.monotonic(), controller.policies.faults(policy));
         let view = controller.metadata.view();

@@ -15,7 +15,7 @@ use std::time::Duration;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Watches each activation until cancelled.
-pub async fn run(controller: Arc<Controller>, me: NodeId) {
+pub(crate) async fn run(controller: Arc<Controller>, me: NodeId) {
     let Controller { env, metadata, .. } = &*controller;
     let mut counts = fault_counts(&controller);
     loop {

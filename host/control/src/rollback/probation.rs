@@ -22,12 +22,12 @@ pub(super) struct Probation {
 }
 
 impl Probation {
-    pub fn new(now: Duration, index: u64) -> Probation {
+    pub(crate) fn new(now: Duration, index: u64) -> Probation {
         Probation { index, started: now, judged: index }
     }
 
     /// Judges the new decisions, and returns the end of the probation if it is due.
-    pub async fn check(&mut self, controller: &Controller, me: NodeId) -> Option<Command> {
+    pub(crate) async fn check(&mut self, controller: &Controller, me: NodeId) -> Option<Command> {
         let Controller { env, metadata, .. } = controller;
         let index = self.index;
         let current = || Some(metadata.view()).filter(|view| view.active_policy().index == index);

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 /// The credential of a request in progress.
-pub struct Credential {
+pub(crate) struct Credential {
     pub grant: Arc<Grant>,
     /// Whether this node counts the bytes of the request and its response.
     pub is_metered: bool,
@@ -15,12 +15,12 @@ pub struct Credential {
 }
 
 impl Credential {
-    pub fn new(grant: Arc<Grant>, is_metered: bool) -> Credential {
+    pub(crate) fn new(grant: Arc<Grant>, is_metered: bool) -> Credential {
         Credential { grant, is_metered, scanned: AtomicU64::new(0) }
     }
 
     /// Counts bytes of the request's body.
-    pub fn charge_upload(&self, auth: &Authenticator, bytes: usize) {
+    pub(crate) fn charge_upload(&self, auth: &Authenticator, bytes: usize) {
         if self.is_metered {
             auth.charge(&self.grant, bytes);
         }
@@ -30,7 +30,7 @@ impl Credential {
     ///
     /// Fails with the time to wait if other requests have used up the rate. The request's own debt does not stop it,
     /// or it could never finish.
-    pub fn charge_scan(&self, auth: &Authenticator, bytes: u64) -> Result<(), Duration> {
+    pub(crate) fn charge_scan(&self, auth: &Authenticator, bytes: u64) -> Result<(), Duration> {
         let debt = auth.charge(&self.grant, 0);
         if debt > self.own_debt() {
             return Err(debt);

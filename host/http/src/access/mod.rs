@@ -7,9 +7,9 @@ mod outage;
 mod refusal;
 mod response;
 
-pub use credential::Credential;
-pub use refusal::{record_denial, record_refused_worker};
-pub use response::{completes_events, pace_uncompressed, protect};
+pub(crate) use credential::Credential;
+pub(crate) use refusal::{record_denial, record_refused_worker};
+pub(crate) use response::{completes_events, pace_uncompressed, protect};
 
 use crate::body::Body;
 use crate::error::Problem;
@@ -30,10 +30,10 @@ use std::time::Duration;
 
 /// Marks an append that a peer sends on its own behalf. It needs no credential.
 #[derive(Clone, Copy)]
-pub struct WakeEvent;
+pub(crate) struct WakeEvent;
 
 /// Decides whether one request may proceed.
-pub struct Gate<'a> {
+pub(crate) struct Gate<'a> {
     pub auth: &'a Arc<Authenticator>,
     pub sender: Sender,
     pub head: &'a request::Parts,
@@ -42,7 +42,7 @@ pub struct Gate<'a> {
 impl Gate<'_> {
     /// Authorizes a request for the stream with this canonical name. Sets its credential as soon as the
     /// request counts against one, so that a forbidden request pays for its body too.
-    pub async fn stream(&self, name: &str, exchange: &mut Exchange) -> Result<(), Denial> {
+    pub(crate) async fn stream(&self, name: &str, exchange: &mut Exchange) -> Result<(), Denial> {
         let is_read = matches!(self.head.method, Method::GET | Method::HEAD);
         if (is_read && self.auth.is_public(name)) || self.head.extensions.get::<WakeEvent>().is_some() {
             return Ok(());
@@ -81,7 +81,7 @@ impl Gate<'_> {
     }
 
     /// Authorizes a request for `{root}__ds/{rest}`. Handlers check the streams that its query or body names.
-    pub async fn reserved(&self, root: &str, rest: &str) -> Result<Option<Arc<Grant>>, Denial> {
+    pub(crate) async fn reserved(&self, root: &str, rest: &str) -> Result<Option<Arc<Grant>>, Denial> {
         let resource = Resource::read(rest);
         // The keys are public, and a worker's requests carry the token of its wake.
         if let Some(Resource::Keys | Resource::Action(_, Action::Callback | Action::Ack | Action::Release)) =
@@ -101,7 +101,7 @@ impl Gate<'_> {
     }
 
     /// Verifies the token, without counting a request against it.
-    pub async fn bearer(&self) -> Result<Arc<Grant>, Denial> {
+    pub(crate) async fn bearer(&self) -> Result<Arc<Grant>, Denial> {
         // Skips the validation of the header's text, which is slow for a JWT.
         let value = self.head.headers.get(header::AUTHORIZATION).ok_or(Denial::Missing)?;
         if let Some(grant) = value.as_bytes().strip_prefix(b"Bearer ").and_then(|it| self.auth.cached(it)) {
@@ -130,12 +130,12 @@ impl Gate<'_> {
 }
 
 /// Limits the wait of a live read to the life of its credential, so that the read ends in the ordinary way.
-pub fn limit_wait(credential: Option<&Credential>, env: &Env, wait: Duration) -> Duration {
+pub(crate) fn limit_wait(credential: Option<&Credential>, env: &Env, wait: Duration) -> Duration {
     credential.map_or(wait, |credential| wait.min(credential.grant.time_left(env.now_ms())))
 }
 
 /// Runs a live read until its grant ends.
-pub async fn until(
+pub(crate) async fn until(
     ended: BoxFuture<'static, Denial>,
     shared: &Shared,
     query: Query,

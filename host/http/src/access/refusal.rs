@@ -8,7 +8,7 @@ use http::{header, request};
 
 /// Records a request that `auth` has denied.
 #[cold]
-pub fn record_denial(auth: &Authenticator, input: PolicyInput<'_>, denial: &Denial) {
+pub(crate) fn record_denial(auth: &Authenticator, input: PolicyInput<'_>, denial: &Denial) {
     auth.record(denial);
 
     let (identity, cause) = explain(auth, input.head, denial);
@@ -17,7 +17,7 @@ pub fn record_denial(auth: &Authenticator, input: PolicyInput<'_>, denial: &Deni
 
 /// Records a worker's request whose wake token was not accepted.
 #[cold]
-pub fn record_refused_worker(input: PolicyInput<'_>) {
+pub(crate) fn record_refused_worker(input: PolicyInput<'_>) {
     let identity = fields::bearer(&input.head.headers).map_or(Identity::MISSING, Identity::of_bearer);
     log_refusal(input, identity, "the token of the wake is missing, invalid or expired".to_owned());
 }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 /// Applies a credential to the response of a GET.
-pub fn protect(
+pub(crate) fn protect(
     auth: &Arc<Authenticator>,
     clock: &Arc<dyn Clock>,
     credential: Credential,
@@ -34,7 +34,7 @@ pub fn protect(
 }
 
 /// Paces a body that will be compressed by its original size, because that is what the node reads and encodes.
-pub fn pace_uncompressed(shared: &Shared, credential: Option<&mut Credential>, body: Body) -> Body {
+pub(crate) fn pace_uncompressed(shared: &Shared, credential: Option<&mut Credential>, body: Body) -> Body {
     match shared.auth.as_ref().zip(credential.and_then(Credential::take_meter)) {
         Some((auth, credential)) => protect_body(auth, &shared.env.clock, credential, body, false),
         None => body,
@@ -126,7 +126,7 @@ impl http_body::Body for ProtectedBody {
 }
 
 /// Whether a frame ends with a whole event other than `data`, which needs its `control` event.
-pub fn completes_events(frame: &[u8]) -> bool {
+pub(crate) fn completes_events(frame: &[u8]) -> bool {
     let Some(events) = frame.strip_suffix(b"\n\n") else { return false };
     let last = memchr::memmem::rfind(events, b"\n\n").map_or(events, |at| &events[at + 2..]);
     last == b":" || last.starts_with(b"event: control\n") || last.starts_with(b"retry:")

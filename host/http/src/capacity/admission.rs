@@ -29,7 +29,7 @@ const DISPLACED: &str =
     "the node is full, and this token has more than its share of the live readers; retry later";
 
 /// What a live read holds until its response ends.
-pub struct AdmittedReader {
+pub(crate) struct AdmittedReader {
     _quota: ReaderSlot,
     /// `None` with `--auth none`.
     place: Option<Place>,
@@ -48,18 +48,18 @@ impl Drop for AdmittedReader {
 }
 
 impl Shared {
-    pub fn has_pressure(&self, at_least: Pressure) -> bool {
+    pub(crate) fn has_pressure(&self, at_least: Pressure) -> bool {
         self.capacity.ledger.pressure() >= at_least
     }
 
     /// Whether there is memory for another connection or live reader, given that there are `count`.
-    pub fn has_memory_for(&self, count: u64) -> bool {
+    pub(crate) fn has_memory_for(&self, count: u64) -> bool {
         !self.has_pressure(Pressure::High)
             || self.settings.memory.connections.is_none_or(|share| count < share / CLIENT_BYTES)
     }
 
     /// Rejects a new stream if memory is short, because no queue bounds the memory of streams.
-    pub fn admit_new_stream(&self, name: &str) -> Result<(), Problem> {
+    pub(crate) fn admit_new_stream(&self, name: &str) -> Result<(), Problem> {
         let share = self.settings.memory.long_names.filter(|_| name.len() > SHORT_NAME);
         let cause = if self.has_pressure(Pressure::Critical) {
             LOW_MEMORY
@@ -73,23 +73,23 @@ impl Shared {
     }
 
     /// Whether there is memory for another connection. Those of live readers do not count against it.
-    pub fn has_memory_for_connection(&self) -> bool {
+    pub(crate) fn has_memory_for_connection(&self) -> bool {
         self.has_memory_for(self.other_connections())
     }
 
     /// Whether there is memory for the buffers of a connection that was accepted earlier, and has been silent.
-    pub fn has_memory_for_buffers(&self) -> bool {
+    pub(crate) fn has_memory_for_buffers(&self) -> bool {
         self.has_memory_for(self.other_connections().saturating_sub(1))
     }
 
     /// The connections that have carried no live read.
-    pub fn other_connections(&self) -> u64 {
+    pub(crate) fn other_connections(&self) -> u64 {
         let readers = self.admission.reader_connections.load(Relaxed);
         self.counters.connections.load(Relaxed).saturating_sub(readers)
     }
 
     /// Admits a live read that this node serves or forwards.
-    pub fn admit_reader(
+    pub(crate) fn admit_reader(
         &self,
         input: PolicyInput<'_>,
         credential: Option<&Credential>,
@@ -122,7 +122,7 @@ impl Shared {
     }
 
     /// Whether another node may relay a new live read. If not, it forwards the request, which has a credential.
-    pub fn admits_relay(&self) -> bool {
+    pub(crate) fn admits_relay(&self) -> bool {
         self.reader_limit().inspect(|limit| self.admission.refused_reader.record(*limit, &self.env)).is_none()
     }
 
@@ -137,7 +137,7 @@ impl Shared {
     }
 
     /// Resolves to the cause when a live read must end early.
-    pub fn interruption(
+    pub(crate) fn interruption(
         &self,
         reader: Option<&AdmittedReader>,
     ) -> impl Future<Output = &'static str> + use<> {
@@ -153,7 +153,7 @@ impl Shared {
     }
 
     /// The limit whose room for writers `connection` takes, if any. One with a live reader was admitted below it.
-    pub fn crowded(&self, connection: &ClientConnection) -> Option<Limit> {
+    pub(crate) fn crowded(&self, connection: &ClientConnection) -> Option<Limit> {
         let open = self.counters.connections.load(Relaxed);
         let max = self.settings.max_connections;
         if connection.has_reader.load(Relaxed) {
@@ -165,7 +165,7 @@ impl Shared {
         }
     }
 
-    pub fn overload(&self) -> Overload {
+    pub(crate) fn overload(&self) -> Overload {
         let admission = &self.admission;
         let now = self.env.clock.monotonic();
         Overload {

@@ -15,9 +15,9 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 
 /// The events for this much data usually need no reservation.
-pub const SMALL_PIECE: usize = 4 << 10;
+pub(crate) const SMALL_PIECE: usize = 4 << 10;
 /// Those for this much never do, even if each byte becomes a line.
-pub const SMALLEST_PIECE: usize = 512;
+pub(crate) const SMALLEST_PIECE: usize = 512;
 /// The largest frame without a reservation.
 const MAX_UNRESERVED: usize = 6 << 10;
 /// Small frames are tracked only once they add up to this, because tracking takes an allocation.
@@ -28,7 +28,7 @@ const SLOW_FRAME: Duration = Duration::from_millis(250);
 const SLOW_BYTES: usize = 128 << 10;
 
 /// The queued frames of one SSE response.
-pub struct EventQueue {
+pub(crate) struct EventQueue {
     shared: Arc<Shared>,
     outbox: Outbox,
     /// The bytes since the last tracked frame.
@@ -53,7 +53,7 @@ struct Stopwatch {
 }
 
 impl EventQueue {
-    pub fn new(shared: Arc<Shared>) -> EventQueue {
+    pub(crate) fn new(shared: Arc<Shared>) -> EventQueue {
         EventQueue {
             shared,
             outbox: Outbox::default(),
@@ -64,26 +64,26 @@ impl EventQueue {
     }
 
     /// Waits until there is room for another frame.
-    pub async fn ready(&self) {
+    pub(crate) async fn ready(&self) {
         if self.outbox.has_more_than(self.max_queued) {
             poll_fn(|context| self.outbox.poll_at_most(self.max_queued, context)).await;
         }
     }
 
     /// Whether the reader has recently kept a frame waiting.
-    pub fn is_slow(&self) -> bool {
+    pub(crate) fn is_slow(&self) -> bool {
         self.slow_for.load(Relaxed) > 0
     }
 
     /// Whether a frame of `bytes` could be reserved now. A slow reader leaves half of the memory to others.
-    pub fn has_room(&self, bytes: usize) -> bool {
+    pub(crate) fn has_room(&self, bytes: usize) -> bool {
         let capacity = &self.shared.capacity;
         let for_others = if self.is_slow() { capacity.events_size / 2 } else { 0 };
         capacity.events.available_permits() >= bytes + for_others
     }
 
     /// Reserves a frame's memory until its last copy is dropped. Returns `None` if the frame must be made smaller.
-    pub fn reserve(&self, frame: Bytes) -> Option<Bytes> {
+    pub(crate) fn reserve(&self, frame: Bytes) -> Option<Bytes> {
         if frame.len() <= MAX_UNRESERVED {
             return Some(frame);
         }
@@ -94,7 +94,7 @@ impl EventQueue {
     }
 
     /// Adds a frame that has passed [`EventQueue::reserve`], and returns it for the connection.
-    pub fn push(&mut self, frame: Bytes) -> Bytes {
+    pub(crate) fn push(&mut self, frame: Bytes) -> Bytes {
         self.untracked += frame.len();
         if self.untracked < MAX_UNTRACKED {
             return frame;

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicI64, AtomicUsize};
 
 /// What memory is charged for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Use {
+pub(crate) enum Use {
     /// The buffers of a connection.
     Connection,
     /// A request, without a large head.
@@ -26,7 +26,7 @@ pub enum Use {
 const USES: usize = 5;
 
 /// The memory of a node's connections and requests.
-pub struct Ledger {
+pub(crate) struct Ledger {
     /// The share for connections. `None` without a limit.
     share: Option<usize>,
     /// The bytes that are charged for each [`Use`].
@@ -40,14 +40,14 @@ pub struct Ledger {
 }
 
 /// Memory that is counted until this is dropped.
-pub struct Charge {
+pub(crate) struct Charge {
     pub(super) ledger: Arc<Ledger>,
     purpose: Use,
     bytes: usize,
 }
 
 impl Ledger {
-    pub fn new(share: Option<usize>) -> Ledger {
+    pub(crate) fn new(share: Option<usize>) -> Ledger {
         Ledger {
             share,
             charged: Default::default(),
@@ -58,14 +58,14 @@ impl Ledger {
     }
 
     /// Records that `used` of `limit` bytes are in use, and that `set_aside` more are not for new clients.
-    pub fn sample(&self, used: u64, limit: u64, set_aside: u64) {
+    pub(crate) fn sample(&self, used: u64, limit: u64, set_aside: u64) {
         let allocated = self.allocated();
         let room = |pressure: Pressure| signed(pressure.threshold(limit)) - signed(used);
         self.high.store(allocated + room(Pressure::High) - signed(set_aside), Relaxed);
         self.critical.store(allocated + room(Pressure::Critical), Relaxed);
     }
 
-    pub fn pressure(&self) -> Pressure {
+    pub(crate) fn pressure(&self) -> Pressure {
         let allocated = self.allocated();
         if allocated > self.critical.load(Relaxed) {
             Pressure::Critical
@@ -77,7 +77,7 @@ impl Ledger {
     }
 
     /// Whether the node has a memory limit.
-    pub fn is_limited(&self) -> bool {
+    pub(crate) fn is_limited(&self) -> bool {
         self.share.is_some()
     }
 
@@ -87,19 +87,19 @@ impl Ledger {
     }
 
     /// Counts memory that is already allocated.
-    pub fn charge(self: &Arc<Self>, purpose: Use, bytes: usize) -> Charge {
+    pub(crate) fn charge(self: &Arc<Self>, purpose: Use, bytes: usize) -> Charge {
         self.charged[purpose as usize].fetch_add(bytes, Relaxed);
         Charge { ledger: self.clone(), purpose, bytes }
     }
 
     /// Counts memory if there is room for it.
-    pub fn try_charge(self: &Arc<Self>, purpose: Use, bytes: usize) -> Option<Charge> {
+    pub(crate) fn try_charge(self: &Arc<Self>, purpose: Use, bytes: usize) -> Option<Charge> {
         let charge = self.charge(purpose, bytes);
         self.is_affordable(purpose).then_some(charge)
     }
 
     /// Whether there is room for what has been charged for a use.
-    pub fn is_affordable(&self, purpose: Use) -> bool {
+    pub(crate) fn is_affordable(&self, purpose: Use) -> bool {
         let Some(share) = self.share else { return true };
         // Clients decide how long heads stay, so those must leave the rest of the free memory to others.
         let most = match purpose {
@@ -127,13 +127,13 @@ fn signed(bytes: u64) -> i64 {
 
 impl Charge {
     /// Raises the charge to `bytes`, if it is lower.
-    pub fn raise(&mut self, bytes: usize) {
+    pub(crate) fn raise(&mut self, bytes: usize) {
         let more = bytes.saturating_sub(self.bytes);
         self.ledger.charged[self.purpose as usize].fetch_add(more, Relaxed);
         self.bytes += more;
     }
 
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 }

@@ -3,7 +3,7 @@
 use headwater_node_protocol::limits::{HTTP2_CONNECTION_WINDOW, MAX_BODY, MAX_UPLOADS};
 
 /// The detail of a 503 that memory pressure caused.
-pub const LOW_MEMORY: &str = "the node is low on memory; retry later or raise --memory-limit";
+pub(crate) const LOW_MEMORY: &str = "the node is low on memory; retry later or raise --memory-limit";
 
 /// The frontend's shares of the memory limit, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl Pressure {
     }
 
     /// The bytes in use above which a node with this limit has this pressure.
-    pub fn threshold(self, limit: u64) -> u64 {
+    pub(crate) fn threshold(self, limit: u64) -> u64 {
         match self {
             Pressure::Normal => 0,
             Pressure::High => limit / 4 * 3,

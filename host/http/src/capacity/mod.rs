@@ -17,24 +17,28 @@
 //! - `events`: bounds the frames that an SSE response has queued
 //! - `outbox`: finds out when a connection has written a frame
 
-pub mod admission;
+pub(crate) mod admission;
 mod events;
 mod ledger;
-pub mod memory;
+pub(crate) mod memory;
 mod outbox;
-pub mod overload;
+pub(crate) mod overload;
 mod request;
 mod response;
 mod share;
 mod shares;
 mod slow;
 
-pub use events::{EventQueue, SMALL_PIECE, SMALLEST_PIECE};
-pub use ledger::{Charge, Ledger, Use};
-pub use request::{ALLOWANCE, RequestCharge};
-pub use response::{Abort, Origin, PEER_WINDOW, ResponseMemory, hold_until_written};
-pub use share::{Parked, Reservation, Share};
-pub use slow::{SlowClients, Watch};
+pub(crate) use events::{EventQueue, SMALL_PIECE, SMALLEST_PIECE};
+pub(crate) use ledger::Use;
+pub(crate) use ledger::{Charge, Ledger};
+pub(crate) use request::{ALLOWANCE, RequestCharge};
+pub(crate) use response::Origin;
+pub(crate) use response::{Abort, PEER_WINDOW, ResponseMemory, hold_until_written};
+pub(crate) use share::Share;
+pub(crate) use share::{Parked, Reservation};
+pub(crate) use slow::SlowClients;
+pub(crate) use slow::Watch;
 
 use crate::conn::write_limit::TlsBuffers;
 use crate::shared::Shared;
@@ -48,7 +52,7 @@ use tokio::sync::Semaphore;
 /// When memory is critical, a connection that has taken nothing for this long may be closed.
 const CRITICAL_WRITE_TIMEOUT: Duration = Duration::from_millis(250);
 /// What the kernel and TLS typically hold for a client that does not read.
-pub const BLOCKED_BYTES: usize = 64 << 10;
+pub(crate) const BLOCKED_BYTES: usize = 64 << 10;
 /// How far below the threshold that closing aims. At the threshold itself, any new request would cross it again.
 const HEADROOM: usize = 1 << 20;
 /// What a slow client's small frame and small TLS record take together, beyond [`ALLOWANCE`].
@@ -67,7 +71,7 @@ headwater_node_env::counters! {
 }
 
 /// The memory that a frontend may spend on its clients.
-pub struct Capacity {
+pub(crate) struct Capacity {
     pub ledger: Arc<Ledger>,
     /// Request bodies.
     pub uploads: Share,
@@ -84,7 +88,7 @@ pub struct Capacity {
 }
 
 impl Capacity {
-    pub fn new(env: &Env, options: MemoryOptions) -> Capacity {
+    pub(crate) fn new(env: &Env, options: MemoryOptions) -> Capacity {
         let share = options.connections.map(|share| share.min(Semaphore::MAX_PERMITS as u64) as usize);
         let events_size = share.unwrap_or(Semaphore::MAX_PERMITS) / 2;
         Capacity {
@@ -102,7 +106,7 @@ impl Capacity {
 
 impl Shared {
     /// Takes a sample of the memory in use, and reclaims memory from slow clients if others need it.
-    pub fn sample_memory(&self, used: u64, executable: u64, limit: u64) {
+    pub(crate) fn sample_memory(&self, used: u64, executable: u64, limit: u64) {
         let capacity = &self.capacity;
         let clients = self.other_connections() + self.counters.live_readers.load(Relaxed);
         let per_client = ALLOWANCE + if self.settings.https { TLS_ALLOWANCE } else { 0 };

@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 
 /// The tracked frames of one response that are not written yet.
 #[derive(Default)]
-pub struct Outbox(Arc<Queue>);
+pub(crate) struct Outbox(Arc<Queue>);
 
 #[derive(Default)]
 struct Queue {
@@ -31,18 +31,18 @@ struct Entry(Arc<Queue>);
 
 impl Outbox {
     /// Returns a frame that keeps `held` until it is written.
-    pub fn track(&self, frame: Bytes, held: impl Send + 'static) -> Bytes {
+    pub(crate) fn track(&self, frame: Bytes, held: impl Send + 'static) -> Bytes {
         self.0.frames.fetch_add(1, SeqCst);
         Bytes::from_owner(Tracked { frame, _held: held, _entry: Entry(self.0.clone()) })
     }
 
     /// Whether more than this many frames are not written yet.
-    pub fn has_more_than(&self, frames: usize) -> bool {
+    pub(crate) fn has_more_than(&self, frames: usize) -> bool {
         self.0.frames.load(SeqCst) > frames
     }
 
     /// Waits until at most this many frames are left.
-    pub fn poll_at_most(&self, frames: usize, context: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_at_most(&self, frames: usize, context: &mut Context<'_>) -> Poll<()> {
         self.0.waker.register(context.waker());
         if self.has_more_than(frames) {
             executor::report_blocked();

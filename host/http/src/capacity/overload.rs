@@ -50,21 +50,21 @@ pub struct Overload {
 
 /// The cause and monotonic time of the latest refusal of one kind.
 #[derive(Default)]
-pub struct LastRefusal(Mutex<Option<(Limit, Duration)>>);
+pub(crate) struct LastRefusal(Mutex<Option<(Limit, Duration)>>);
 
 impl LastRefusal {
-    pub fn record(&self, limit: Limit, env: &Env) {
+    pub(crate) fn record(&self, limit: Limit, env: &Env) {
         *self.0.lock() = Some((limit, env.clock.monotonic()));
     }
 
-    pub fn recent(&self, now: Duration) -> Option<Limit> {
+    pub(crate) fn recent(&self, now: Duration) -> Option<Limit> {
         self.0.lock().filter(|(_, at)| now < *at + REPORT_LIFETIME).map(|(limit, _)| limit)
     }
 }
 
 /// The admission state of a frontend.
 #[derive(Default)]
-pub struct Admission {
+pub(crate) struct Admission {
     /// Open connections that have carried a live read.
     pub reader_connections: Arc<AtomicU64>,
     /// The live readers of each credential. Empty with `--auth none`.
@@ -75,7 +75,7 @@ pub struct Admission {
 }
 
 /// The state that the requests of one client connection share.
-pub struct ClientConnection {
+pub(crate) struct ClientConnection {
     pub remote: IpAddr,
     pub has_reader: AtomicBool,
     /// Whether it was accepted into the room for writers.
@@ -91,7 +91,7 @@ pub struct ClientConnection {
 }
 
 impl ClientConnection {
-    pub fn new(remote: IpAddr, admission: &Admission, env: &Env) -> ClientConnection {
+    pub(crate) fn new(remote: IpAddr, admission: &Admission, env: &Env) -> ClientConnection {
         ClientConnection {
             remote,
             has_reader: false.into(),

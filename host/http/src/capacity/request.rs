@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// What a connection or a live reader may use without a further reservation: an ordinary head, or a small response.
-pub const ALLOWANCE: usize = 8 << 10;
+pub(crate) const ALLOWANCE: usize = 8 << 10;
 /// The approximate memory of a request with an ordinary head and a small body.
 const REQUEST_BYTES: usize = 8 << 10;
 /// The same for a header, without its name and value.
@@ -24,7 +24,7 @@ const REQUESTS_PER_CONNECTION: usize = 4;
 const MAX_UNSTARTED: usize = 1_000;
 
 /// The memory of one request.
-pub struct RequestCharge {
+pub(crate) struct RequestCharge {
     base: Charge,
     large_head: Option<Charge>,
     /// `None` for another node.
@@ -36,7 +36,7 @@ pub struct RequestCharge {
 
 impl Shared {
     /// Charges a request of a client's `connection`, or of another node. Returns `None` without a memory limit.
-    pub fn admit_request<B>(
+    pub(crate) fn admit_request<B>(
         &self,
         request: &Request<B>,
         connection: Option<&Arc<ClientConnection>>,
@@ -68,7 +68,7 @@ impl Shared {
     }
 
     /// Live readers have their own admission, and must not use up what is guaranteed to writers.
-    pub fn has_memory_for_request(&self) -> bool {
+    pub(crate) fn has_memory_for_request(&self) -> bool {
         let ledger = &self.capacity.ledger;
         if ledger.pressure() == Pressure::Normal {
             return true;
@@ -78,7 +78,7 @@ impl Shared {
     }
 
     /// The 503 for a request that was not admitted.
-    pub fn refuse_request(&self) -> Problem {
+    pub(crate) fn refuse_request(&self) -> Problem {
         count(&self.capacity.counters.refused_requests);
         Problem::unavailable(LOW_MEMORY, RETRY_AFTER)
     }
@@ -94,14 +94,14 @@ fn head_size<B>(request: &Request<B>) -> usize {
 
 impl Ledger {
     /// Whether requests arrive faster than they are started, and so faster than they can be refused.
-    pub fn has_backlog(&self) -> bool {
+    pub(crate) fn has_backlog(&self) -> bool {
         self.unstarted.load(Relaxed) > MAX_UNSTARTED
     }
 }
 
 impl RequestCharge {
     /// Records that the request's task has run. Returns whether the request is admitted.
-    pub fn start(&mut self) -> bool {
+    pub(crate) fn start(&mut self) -> bool {
         if std::mem::take(&mut self.is_unstarted) {
             self.base.ledger.unstarted.fetch_sub(1, Relaxed);
         }
@@ -109,7 +109,7 @@ impl RequestCharge {
     }
 
     /// The charge for the response, which does not keep the request's head.
-    pub fn for_response(mut self: Box<Self>) -> Box<RequestCharge> {
+    pub(crate) fn for_response(mut self: Box<Self>) -> Box<RequestCharge> {
         self.large_head = None;
         self
     }

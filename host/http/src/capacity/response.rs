@@ -29,7 +29,7 @@ const RESERVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// What a streamed response holds at most: its next piece, and what its connection has queued.
 const MAX_STREAMED: usize = 384 << 10;
 /// What another node may send of a body before it is read.
-pub const PEER_WINDOW: usize = 1 << 20;
+pub(crate) const PEER_WINDOW: usize = 1 << 20;
 /// Larger frames are split, so that a client's progress is noticed.
 const MAX_FRAME: usize = 256 << 10;
 
@@ -37,20 +37,20 @@ const NO_MEMORY: &str = "read memory limit reached; retry later or raise --memor
 
 /// Where the bytes of a streamed response come from.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Origin {
+pub(crate) enum Origin {
     Local,
     Peer,
 }
 
 impl Origin {
     /// The memory of a response that streams `length` bytes.
-    pub fn memory_for(self, length: u64) -> usize {
+    pub(crate) fn memory_for(self, length: u64) -> usize {
         let most = if self == Origin::Peer { MAX_STREAMED + PEER_WINDOW } else { MAX_STREAMED };
         length.min(most as u64) as usize
     }
 
     /// The memory of a response.
-    pub fn memory_of(self, response: &Response<Body>) -> usize {
+    pub(crate) fn memory_of(self, response: &Response<Body>) -> usize {
         match response.body() {
             Body::Empty => 0,
             Body::Full(bytes) => bytes.len(),
@@ -65,7 +65,7 @@ impl Origin {
 
 impl Shared {
     /// Makes `held` cover a response of `bytes`, if there is room now. A small response needs no reservation.
-    pub fn try_reserve_response(&self, held: &mut Option<Reservation>, bytes: usize) -> bool {
+    pub(crate) fn try_reserve_response(&self, held: &mut Option<Reservation>, bytes: usize) -> bool {
         let Some(share) = &self.capacity.responses else { return true };
         let bytes = bytes.min(share.size());
         if bytes <= held.as_ref().map_or(ALLOWANCE, Reservation::num_permits) {
@@ -78,7 +78,7 @@ impl Shared {
     }
 
     /// Waits until there is room for a response of `bytes`.
-    pub async fn reserve_response(
+    pub(crate) async fn reserve_response(
         &self,
         bytes: usize,
         deadline: Duration,
@@ -93,13 +93,13 @@ impl Shared {
     }
 
     /// The 503 for a response that has found no room.
-    pub fn refuse_response(&self) -> Problem {
+    pub(crate) fn refuse_response(&self) -> Problem {
         count(&self.capacity.counters.refused_requests);
         Problem::unavailable(NO_MEMORY, RETRY_AFTER)
     }
 
     /// Keeps a reservation until `body` is written, or until `abort` ends a response that has stalled.
-    pub fn hold_response(&self, body: &mut Body, reservation: Reservation, abort: Option<Abort>) {
+    pub(crate) fn hold_response(&self, body: &mut Body, reservation: Reservation, abort: Option<Abort>) {
         let memory = ResponseMemory::new(reservation);
         if let Some((share, abort)) = self.capacity.responses.as_ref().zip(abort.clone()) {
             memory.watch(share, abort);
@@ -110,7 +110,7 @@ impl Shared {
 
 /// Ends one response before it is complete.
 #[derive(Clone)]
-pub struct Abort {
+pub(crate) struct Abort {
     /// `None` for another node, whose connection is never closed for one response.
     connection: Option<Arc<ClientConnection>>,
     /// Set for HTTP/2.
@@ -119,12 +119,12 @@ pub struct Abort {
 
 impl Abort {
     /// Must be called on the task of the request.
-    pub fn of_this_response(connection: &Arc<ClientConnection>) -> Abort {
+    pub(crate) fn of_this_response(connection: &Arc<ClientConnection>) -> Abort {
         Abort { connection: Some(connection.clone()), task: executor::abort_handle() }
     }
 
     /// The same for a response to another node. That node cuts its slow clients only if its own share is short.
-    pub fn of_this_peer_response() -> Option<Abort> {
+    pub(crate) fn of_this_peer_response() -> Option<Abort> {
         headwater_node_transport::abort_handle().map(|task| Abort { connection: None, task: Some(task) })
     }
 
@@ -142,25 +142,25 @@ impl Abort {
 }
 
 /// A reservation that a response shares with its frames.
-pub struct ResponseMemory {
+pub(crate) struct ResponseMemory {
     reservation: Mutex<Reservation>,
     watch: Mutex<Option<Watch>>,
 }
 
 impl ResponseMemory {
-    pub fn new(reservation: Reservation) -> Arc<ResponseMemory> {
+    pub(crate) fn new(reservation: Reservation) -> Arc<ResponseMemory> {
         Arc::new(ResponseMemory { reservation: Mutex::new(reservation), watch: Mutex::new(None) })
     }
 
     /// Returns all but `bytes` to the share.
-    pub fn shrink_to(&self, bytes: usize) {
+    pub(crate) fn shrink_to(&self, bytes: usize) {
         let mut reservation = self.reservation.lock();
         let excess = reservation.num_permits().saturating_sub(bytes);
         drop(reservation.split(excess));
     }
 
     /// From now on, the response is aborted if its client is slow and the `share` is short.
-    pub fn watch(self: &Arc<Self>, share: &Share, abort: Abort) {
+    pub(crate) fn watch(self: &Arc<Self>, share: &Share, abort: Abort) {
         let bytes = self.reservation.lock().num_permits();
         let memory = Arc::downgrade(self);
         *self.watch.lock() = Some(share.watch(bytes, move || abort.abort(memory)));
@@ -168,7 +168,7 @@ impl ResponseMemory {
 }
 
 /// Keeps `memory` until all of `body` is written or discarded.
-pub fn hold_until_written(body: &mut Body, memory: Arc<ResponseMemory>, abort: Option<&Abort>) {
+pub(crate) fn hold_until_written(body: &mut Body, memory: Arc<ResponseMemory>, abort: Option<&Abort>) {
     let held = HeldBody {
         inner: std::mem::replace(body, Body::Empty),
         rest: Bytes::new(),

@@ -14,10 +14,10 @@ use tokio::sync::OwnedSemaphorePermit;
 pub(super) const SLOW_AFTER: Duration = Duration::from_secs(3);
 
 /// A part of a share, which returns when this is dropped.
-pub type Reservation = OwnedSemaphorePermit;
+pub(crate) type Reservation = OwnedSemaphorePermit;
 
 /// The memory for one kind of body.
-pub struct Share {
+pub(crate) struct Share {
     budget: Budget,
     size: usize,
     holders: Arc<SlowClients>,
@@ -26,7 +26,7 @@ pub struct Share {
 }
 
 /// Something that a response keeps only while there is memory for it.
-pub struct Parked<T> {
+pub(crate) struct Parked<T> {
     slot: Arc<Slot<T>>,
     _watch: Option<Watch>,
 }
@@ -34,21 +34,21 @@ pub struct Parked<T> {
 type Slot<T> = Mutex<Option<(T, Option<Reservation>)>>;
 
 impl Share {
-    pub fn new(env: &Env, size: usize) -> Share {
+    pub(crate) fn new(env: &Env, size: usize) -> Share {
         Share { budget: Budget::new(size), size, holders: SlowClients::new(env), is_wanted: false.into() }
     }
 
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         self.size
     }
 
     /// The free bytes, without those that are kept for small bodies.
-    pub fn available(&self) -> usize {
+    pub(crate) fn available(&self) -> usize {
         self.budget.available_permits()
     }
 
     /// Reserves `bytes` for a body of `length`, if they are free.
-    pub fn try_reserve(&self, bytes: usize, length: usize) -> Option<Reservation> {
+    pub(crate) fn try_reserve(&self, bytes: usize, length: usize) -> Option<Reservation> {
         let reservation = self.budget.try_acquire(permits(bytes), length);
         if reservation.is_none() {
             self.is_wanted.store(true, Relaxed);
@@ -57,7 +57,7 @@ impl Share {
     }
 
     /// Like [`Share::try_reserve`], but waits for up to `timeout`.
-    pub async fn reserve(
+    pub(crate) async fn reserve(
         &self,
         bytes: usize,
         length: usize,
@@ -72,12 +72,12 @@ impl Share {
     }
 
     /// Notes that a client holds `bytes` while the node waits for it. `evict` must free them.
-    pub fn watch(&self, bytes: usize, evict: impl FnOnce() + Send + 'static) -> Watch {
+    pub(crate) fn watch(&self, bytes: usize, evict: impl FnOnce() + Send + 'static) -> Watch {
         self.holders.watch(bytes, evict)
     }
 
     /// Evicts slow clients if the share is short. Returns how many.
-    pub fn reclaim(&self) -> u64 {
+    pub(crate) fn reclaim(&self) -> u64 {
         let is_short = self.is_wanted.swap(false, Relaxed) || self.available() < self.size / 8;
         if !is_short {
             return 0;
@@ -86,7 +86,7 @@ impl Share {
     }
 
     /// Whether `bytes` are free. A slow client leaves half of the share to others.
-    pub fn has_room(&self, bytes: usize, is_slow: bool) -> bool {
+    pub(crate) fn has_room(&self, bytes: usize, is_slow: bool) -> bool {
         let for_others = if is_slow { self.size / 2 } else { 0 };
         let has_room = self.available() >= bytes + for_others;
         if !has_room && !is_slow {
@@ -102,7 +102,7 @@ fn permits(bytes: usize) -> u32 {
 
 impl<T: Send + 'static> Parked<T> {
     /// Keeps a `value` that holds up to `bytes`, or drops it if the share has no room. Without a share it is always kept.
-    pub fn new(value: T, share: Option<&Share>, bytes: usize) -> Option<Parked<T>> {
+    pub(crate) fn new(value: T, share: Option<&Share>, bytes: usize) -> Option<Parked<T>> {
         let reservation = match share {
             Some(share) => Some(share.try_reserve(bytes, usize::MAX)?),
             None => None,
@@ -116,7 +116,7 @@ impl<T: Send + 'static> Parked<T> {
     }
 
     /// Returns the value with its reservation, unless that was reclaimed.
-    pub fn take(self) -> Option<(T, Option<Reservation>)> {
+    pub(crate) fn take(self) -> Option<(T, Option<Reservation>)> {
         self.slot.lock().take()
     }
 }

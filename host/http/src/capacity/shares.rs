@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The live readers of each holder. Readers of public streams count as the holder `None`.
 #[derive(Default)]
-pub struct Shares(Mutex<Table>);
+pub(crate) struct Shares(Mutex<Table>);
 
 #[derive(Default)]
 struct Table {
@@ -30,7 +30,7 @@ struct Key {
 }
 
 /// One reader's place. Dropping it frees the place.
-pub struct Place {
+pub(crate) struct Place {
     shares: Arc<Shares>,
     holder: Option<Holder>,
     key: Key,
@@ -40,12 +40,12 @@ pub struct Place {
 
 impl Shares {
     /// The number of readers that have a place.
-    pub fn total(&self) -> u64 {
+    pub(crate) fn total(&self) -> u64 {
         self.0.lock().total
     }
 
     /// Adds a reader. One that `is_multiplexed` shares its connection with other requests.
-    pub fn add(self: &Arc<Self>, holder: Option<Holder>, is_multiplexed: bool) -> Place {
+    pub(crate) fn add(self: &Arc<Self>, holder: Option<Holder>, is_multiplexed: bool) -> Place {
         let mut table = self.0.lock();
         let displaced = CancellationToken::new();
         table.last_number += 1;
@@ -55,7 +55,7 @@ impl Shares {
     }
 
     /// Displaces a reader in favour of `holder`. Returns false if that would not make the shares more even.
-    pub fn make_room(&self, holder: Option<Holder>, needs_connection: bool) -> bool {
+    pub(crate) fn make_room(&self, holder: Option<Holder>, needs_connection: bool) -> bool {
         let mut table = self.0.lock();
         let own = table.readers.get(&holder).map_or(0, BTreeMap::len);
         // With a difference of one, two holders would take the same place in turns.

@@ -11,7 +11,7 @@ use std::time::Duration;
 const PROGRESS_BYTES: usize = 64 << 10;
 
 /// The holders of one kind of memory.
-pub struct SlowClients {
+pub(crate) struct SlowClients {
     clock: Arc<dyn Clock>,
     table: Mutex<Table>,
 }
@@ -30,7 +30,7 @@ struct Holder {
 }
 
 /// A holder's entry. Dropping it ends the risk of an eviction.
-pub struct Watch {
+pub(crate) struct Watch {
     clients: Arc<SlowClients>,
     id: u64,
     /// Bytes since the last progress.
@@ -38,12 +38,12 @@ pub struct Watch {
 }
 
 impl SlowClients {
-    pub fn new(env: &Env) -> Arc<SlowClients> {
+    pub(crate) fn new(env: &Env) -> Arc<SlowClients> {
         Arc::new(SlowClients { clock: env.clock.clone(), table: Mutex::default() })
     }
 
     /// Adds a holder of `bytes`, which `evict` frees.
-    pub fn watch(self: &Arc<Self>, bytes: usize, evict: impl FnOnce() + Send + 'static) -> Watch {
+    pub(crate) fn watch(self: &Arc<Self>, bytes: usize, evict: impl FnOnce() + Send + 'static) -> Watch {
         let holder = Holder { bytes, since: self.clock.monotonic(), evict: Box::new(evict) };
         let mut table = self.table.lock();
         table.last_id += 1;
@@ -54,7 +54,7 @@ impl SlowClients {
 
     /// Evicts holders that have made no progress for `timeout`, the largest and then the slowest first. `to_free` gets
     /// the bytes that all of those hold. Returns how many were evicted.
-    pub fn evict(&self, timeout: Duration, to_free: impl FnOnce(usize) -> usize) -> u64 {
+    pub(crate) fn evict(&self, timeout: Duration, to_free: impl FnOnce(usize) -> usize) -> u64 {
         let now = self.clock.monotonic();
         let mut table = self.table.lock();
         let mut slow = Vec::new();
@@ -87,7 +87,7 @@ impl SlowClients {
 
 impl Watch {
     /// Records that the client has sent or taken `bytes`.
-    pub fn progress(&mut self, bytes: usize) {
+    pub(crate) fn progress(&mut self, bytes: usize) {
         self.transferred += bytes;
         if self.transferred >= PROGRESS_BYTES {
             self.transferred = 0;
@@ -97,7 +97,7 @@ impl Watch {
     }
 
     /// Records that the client now holds `bytes`.
-    pub fn resize(&self, bytes: usize) {
+    pub(crate) fn resize(&self, bytes: usize) {
         self.change(|holder| holder.bytes = bytes);
     }
 

@@ -22,10 +22,10 @@ static USUAL_NAMES: [HeaderName; 4] = [names::REQUEST_ID, CLIENT, names::TIME_LE
 /// Bytes that [`put`] did not write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed frame in a batch of forwarded appends")]
-pub struct Malformed;
+pub(crate) struct Malformed;
 
 /// Appends a frame to `output`. `start` is the request target or the status.
-pub fn put<'a>(
+pub(crate) fn put<'a>(
     output: &mut Vec<u8>,
     id: u64,
     start: &str,
@@ -74,13 +74,13 @@ fn decode_name(bytes: &[u8]) -> Result<HeaderName, Malformed> {
 
 /// Splits a body into frames, wherever its chunks end.
 #[derive(Default)]
-pub struct Frames {
+pub(crate) struct Frames {
     unread: Bytes,
 }
 
 impl Frames {
     /// Adds the next chunk. It is copied only if it continues a frame.
-    pub fn push(&mut self, chunk: Bytes) {
+    pub(crate) fn push(&mut self, chunk: Bytes) {
         if self.unread.is_empty() {
             self.unread = chunk;
         } else {
@@ -91,7 +91,7 @@ impl Frames {
     }
 
     /// Takes the next frame, if it is complete.
-    pub fn pop(&mut self) -> Result<Option<Frame>, Malformed> {
+    pub(crate) fn pop(&mut self) -> Result<Option<Frame>, Malformed> {
         match decode_length(&self.unread) {
             Some(length) if !(ID..=MAX_FRAME).contains(&length) => Err(Malformed),
             Some(length) if LENGTH + length <= self.unread.len() => {
@@ -106,7 +106,7 @@ impl Frames {
 
 /// One request or response. Decoding copies it, so that a slow append does not keep its whole batch in memory.
 #[derive(Debug)]
-pub struct Frame {
+pub(crate) struct Frame {
     /// Pairs a response with its request.
     pub id: u64,
     fields: Bytes,
@@ -114,7 +114,7 @@ pub struct Frame {
 
 impl Frame {
     /// Decodes an append.
-    pub fn request(&self) -> Result<Request<Bytes>, Malformed> {
+    pub(crate) fn request(&self) -> Result<Request<Bytes>, Malformed> {
         let (target, headers, body) = self.decode()?;
         let (mut head, ()) = Request::new(()).into_parts();
         head.uri = PathAndQuery::try_from(target).map_err(|_| Malformed)?.into();
@@ -123,7 +123,7 @@ impl Frame {
     }
 
     /// Decodes the response to an append.
-    pub fn response(&self) -> Result<Response<Bytes>, Malformed> {
+    pub(crate) fn response(&self) -> Result<Response<Bytes>, Malformed> {
         let (status, headers, body) = self.decode()?;
         let (mut head, ()) = Response::new(()).into_parts();
         (head.status, head.headers) = (StatusCode::from_bytes(status).map_err(|_| Malformed)?, headers);

@@ -7,17 +7,17 @@
 //! - `sender`: the forwarding node
 //! - `receiver`: the owner
 
-pub mod frame;
+pub(crate) mod frame;
 mod receiver;
 mod sender;
 
-pub use receiver::serve;
-pub use sender::Channels;
+pub(crate) use receiver::serve;
+pub(crate) use sender::Channels;
 
 /// The frontend never forwards a request with this method, so clients cannot open a channel.
-pub const METHOD: &str = "HEADWATER-APPENDS";
+pub(crate) const METHOD: &str = "HEADWATER-APPENDS";
 /// The largest body of a batched append. Larger ones would delay the others.
-pub const MAX_BODY: usize = 16 << 10;
+pub(crate) const MAX_BODY: usize = 16 << 10;
 /// Appends per channel that have no response yet.
 const MAX_IN_FLIGHT: usize = 4096;
 /// Bytes per channel and direction that wait for the connection.

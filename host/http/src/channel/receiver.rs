@@ -23,7 +23,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 type Batch = (Bytes, TaskTrackerToken);
 
 /// Responds to the request that opens a channel.
-pub fn serve(frontend: Frontend, appends: Incoming) -> Response<ForwardBody> {
+pub(crate) fn serve(frontend: Frontend, appends: Incoming) -> Response<ForwardBody> {
     let (output, mut batches) = mpsc::channel::<Batch>(1);
     tokio::spawn(async move {
         if let Err(error) = run(&frontend, appends, output).await {

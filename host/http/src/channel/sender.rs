@@ -24,20 +24,20 @@ const LIFETIME: Duration = Duration::from_secs(10);
 type Outcome = Result<Frame, PeerError>;
 
 /// The channels of a node, by the session of the owner.
-pub struct Channels {
+pub(crate) struct Channels {
     env: Env,
     peers: Arc<dyn Peers>,
     open: Arc<Mutex<BTreeMap<Session, Arc<Channel>>>>,
 }
 
 impl Channels {
-    pub fn new(env: Env, peers: Arc<dyn Peers>) -> Channels {
+    pub(crate) fn new(env: Env, peers: Arc<dyn Peers>) -> Channels {
         Channels { env, peers, open: Arc::default() }
     }
 
     /// Queues an append. Returns `None` if the channel has no room, so that the caller sends it separately
     /// instead of waiting for other streams.
-    pub fn send<'a>(
+    pub(crate) fn send<'a>(
         &self,
         owner: Session,
         target: &str,
@@ -85,14 +85,14 @@ impl Channels {
 }
 
 /// An append that was queued. Dropping it does not withdraw the append.
-pub struct Pending {
+pub(crate) struct Pending {
     node: NodeId,
     outcome: oneshot::Receiver<Outcome>,
 }
 
 impl Pending {
     /// Waits for the owner's response.
-    pub async fn response(self) -> Result<Response<Bytes>, PeerError> {
+    pub(crate) async fn response(self) -> Result<Response<Bytes>, PeerError> {
         let frame = self.outcome.await.map_err(|_| broken(self.node, "this node is stopping"))??;
         frame.response().map_err(|error| broken(self.node, error))
     }

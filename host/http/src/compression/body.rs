@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const BATCH_BYTES: usize = 128 << 10;
 
 /// An encoder with its share of memory and CPU.
-pub struct Compressor {
+pub(crate) struct Compressor {
     pub encoder: Encoder,
     pub _memory: OwnedSemaphorePermit,
     pub threads: Arc<Semaphore>,
@@ -22,7 +22,7 @@ pub struct Compressor {
 
 impl Compressor {
     /// An error in `body` aborts the result without a trailer, so it cannot pass for a complete response.
-    pub fn compress(self, body: Body) -> Body {
+    pub(crate) fn compress(self, body: Body) -> Body {
         let source = Source { body, rest: Bytes::new() };
         let frames = futures_util::stream::try_unfold(Some((self, source)), next_frame);
         Body::Stream(StreamBody::new(frames).boxed_unsync())

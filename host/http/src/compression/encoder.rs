@@ -7,13 +7,13 @@ use std::io::{self, Write};
 /// A window of 128 KiB keeps the encoder small.
 const ZSTD_WINDOW_LOG: u32 = 17;
 
-pub enum Encoder {
+pub(crate) enum Encoder {
     Gzip(Box<GzEncoder<Vec<u8>>>),
     Zstd(zstd::Encoder<'static, Vec<u8>>),
 }
 
 impl Encoder {
-    pub fn new(coding: Coding) -> io::Result<Encoder> {
+    pub(crate) fn new(coding: Coding) -> io::Result<Encoder> {
         Ok(match coding {
             Coding::Gzip => Encoder::Gzip(Box::new(GzEncoder::new(Vec::new(), flate2::Compression::fast()))),
             Coding::Zstd => {
@@ -25,7 +25,7 @@ impl Encoder {
     }
 
     /// Consumes `input` and returns the output that is ready, which may be none.
-    pub fn encode(&mut self, input: &[u8], is_last: bool) -> io::Result<Vec<u8>> {
+    pub(crate) fn encode(&mut self, input: &[u8], is_last: bool) -> io::Result<Vec<u8>> {
         let output = match self {
             Encoder::Gzip(encoder) => {
                 encoder.write_all(input)?;

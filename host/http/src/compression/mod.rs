@@ -8,7 +8,7 @@ mod negotiate;
 #[cfg(test)]
 mod tests;
 
-pub use negotiate::is_compressible;
+pub(crate) use negotiate::is_compressible;
 
 use crate::body::Body;
 use crate::etag;
@@ -26,7 +26,7 @@ const MIN_LENGTH: u64 = 1 << 10;
 const ENCODER_BYTES: usize = 1 << 20;
 
 /// The memory and CPU that a node may spend on compression.
-pub struct Compression {
+pub(crate) struct Compression {
     encoders: Arc<Semaphore>,
     threads: Arc<Semaphore>,
     env: Env,
@@ -34,7 +34,7 @@ pub struct Compression {
 
 impl Compression {
     /// Uses up to `memory` bytes and half of the cores.
-    pub fn new(env: Env, memory: usize) -> Compression {
+    pub(crate) fn new(env: Env, memory: usize) -> Compression {
         let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
         let encoders = Arc::new(Semaphore::new(memory / ENCODER_BYTES));
         Compression { encoders, threads: Arc::new(Semaphore::new(threads)), env }
@@ -42,7 +42,7 @@ impl Compression {
 
     /// Converts an uncompressed 200 to the variant that the client prefers, or to a 304 if the client has that
     /// variant. Other responses only gain `Vary`. `input` wraps a body that is about to be compressed.
-    pub fn negotiate(
+    pub(crate) fn negotiate(
         &self,
         request: &request::Parts,
         response: Response<Body>,

@@ -5,7 +5,7 @@ use http::{HeaderMap, HeaderValue, header};
 
 /// A supported content coding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Coding {
+pub(crate) enum Coding {
     Gzip,
     Zstd,
 }
@@ -14,7 +14,7 @@ impl Coding {
     /// The coding that the client prefers, unless that is no compression.
     ///
     /// gzip wins a tie. A relay may pass on a browser's list although it decodes only gzip, as Node 20's `fetch` does.
-    pub fn preferred(headers: &HeaderMap) -> Option<Coding> {
+    pub(crate) fn preferred(headers: &HeaderMap) -> Option<Coding> {
         let mut gzip = None;
         let mut zstd = None;
         let mut identity = None;
@@ -36,7 +36,7 @@ impl Coding {
         (weight > 0.0 && weight >= identity).then_some(coding)
     }
 
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Coding::Gzip => "gzip",
             Coding::Zstd => "zstd",
@@ -44,7 +44,7 @@ impl Coding {
     }
 
     /// The entity tag of the compressed variant. It is weak because the bytes depend on the library version.
-    pub fn etag(self, identity: &HeaderValue) -> HeaderValue {
+    pub(crate) fn etag(self, identity: &HeaderValue) -> HeaderValue {
         let opaque = identity.to_str().unwrap_or_default().trim_matches('"');
         HeaderValue::try_from(format!("W/\"{opaque}:{}\"", self.name())).expect("the tag is visible ASCII")
     }
@@ -56,7 +56,7 @@ fn parse_weight(parameter: &str) -> Option<f32> {
 }
 
 /// Whether the content type is a form of text, JSON or XML.
-pub fn is_compressible(content_type: &str) -> bool {
+pub(crate) fn is_compressible(content_type: &str) -> bool {
     let format = media::essence(content_type).rsplit(['/', '+']).next().unwrap_or_default();
     let formats = ["json", "ndjson", "x-ndjson", "jsonl", "json-seq", "xml"];
     media::is_text(content_type) || formats.iter().any(|known| known.eq_ignore_ascii_case(format))

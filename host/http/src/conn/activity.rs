@@ -17,7 +17,7 @@ use std::time::Duration;
 const REUSE_TIME: Duration = Duration::from_millis(250);
 
 /// Tracks which timeout applies to a connection.
-pub struct Activity {
+pub(crate) struct Activity {
     clock: Arc<dyn Clock>,
     state: Mutex<State>,
 }
@@ -53,13 +53,13 @@ impl State {
 }
 
 impl Activity {
-    pub fn new(clock: Arc<dyn Clock>) -> Activity {
+    pub(crate) fn new(clock: Arc<dyn Clock>) -> Activity {
         let state = State { idle_since: clock.monotonic(), sent: true, ..State::default() };
         Activity { clock, state: Mutex::new(state) }
     }
 
     /// The timeout that has expired, if any.
-    pub fn ends(&self, timeouts: Timeouts) -> Option<Ended> {
+    pub(crate) fn ends(&self, timeouts: Timeouts) -> Option<Ended> {
         let now = self.clock.monotonic();
         let state = self.state.lock();
         if state.stuck.is_some_and(|since| now.saturating_sub(since) >= timeouts.stuck) {
@@ -72,7 +72,7 @@ impl Activity {
     }
 
     /// Time until the next check.
-    pub fn left(&self, timeouts: Timeouts) -> Duration {
+    pub(crate) fn left(&self, timeouts: Timeouts) -> Duration {
         let now = self.clock.monotonic();
         let state = self.state.lock();
         let idle_since = state.idle_since().unwrap_or(now) + state.idle_timeout(timeouts);
@@ -81,24 +81,24 @@ impl Activity {
     }
 
     /// Whether all responses were written completely.
-    pub fn is_drained(&self) -> bool {
+    pub(crate) fn is_drained(&self) -> bool {
         let state = self.state.lock();
         state.in_flight == 0 && state.sent
     }
 
     /// Whether a request was received.
-    pub fn is_used(&self) -> bool {
+    pub(crate) fn is_used(&self) -> bool {
         self.state.lock().used
     }
 
     /// Makes further HTTP/1 responses announce a close.
-    pub fn begin_close(&self) {
+    pub(crate) fn begin_close(&self) {
         self.state.lock().is_closing = true;
     }
 
     /// The least time until hyper may be told to close an HTTP/1 connection. Any head that it writes after that gets
     /// `Connection: close`, with or without a length.
-    pub fn time_to_close(&self) -> Duration {
+    pub(crate) fn time_to_close(&self) -> Duration {
         let state = self.state.lock();
         if state.in_flight > 0 || !state.used {
             REUSE_TIME
@@ -110,12 +110,12 @@ impl Activity {
     }
 
     /// Records that all output so far is written.
-    pub fn flushed(&self) {
+    pub(crate) fn flushed(&self) {
         self.state.lock().sent = true;
     }
 
     /// Records whether a write has made progress.
-    pub fn wrote(&self, written: bool) {
+    pub(crate) fn wrote(&self, written: bool) {
         let mut state = self.state.lock();
         match (written, state.stuck) {
             (true, Some(_)) => {
@@ -129,12 +129,12 @@ impl Activity {
 }
 
 /// A request whose response is not complete.
-pub struct InFlight {
+pub(crate) struct InFlight {
     activity: Arc<Activity>,
 }
 
 impl InFlight {
-    pub fn new(activity: &Arc<Activity>) -> InFlight {
+    pub(crate) fn new(activity: &Arc<Activity>) -> InFlight {
         let mut state = activity.state.lock();
         state.in_flight += 1;
         state.used = true;
@@ -151,12 +151,12 @@ impl Drop for InFlight {
 }
 
 /// The body of a response, with the request that it is for.
-pub struct TrackedBody<B> {
+pub(crate) struct TrackedBody<B> {
     body: B,
     in_flight: InFlight,
 }
 
-pub fn track<B: Body>(mut response: Response<B>, in_flight: InFlight) -> Response<TrackedBody<B>> {
+pub(crate) fn track<B: Body>(mut response: Response<B>, in_flight: InFlight) -> Response<TrackedBody<B>> {
     let mut state = in_flight.activity.state.lock();
     state.sent = false;
     state.had_length = chunked::has_length(&response);

@@ -10,18 +10,18 @@ use http_body::Body;
 
 /// Whether the response to a request must have a length, because HTTP/1.0 has no chunks, or because the client asks
 /// for a close, which hyper always repeats in the response.
-pub fn needs_length(version: Version, headers: &HeaderMap) -> bool {
+pub(crate) fn needs_length(version: Version, headers: &HeaderMap) -> bool {
     let is_close = |option: &[u8]| option.eq_ignore_ascii_case(b"close");
     version < Version::HTTP_11 || fields::list(headers, header::CONNECTION).any(is_close)
 }
 
 #[inline]
-pub fn has_length(response: &Response<impl Body>) -> bool {
+pub(crate) fn has_length(response: &Response<impl Body>) -> bool {
     response.body().size_hint().exact().is_some() || response.headers().contains_key(header::CONTENT_LENGTH)
 }
 
 /// Tells an HTTP/1 client not to reuse its connection, as far as that is safe.
-pub fn announce_close(response: &mut Response<impl Body>) {
+pub(crate) fn announce_close(response: &mut Response<impl Body>) {
     if has_length(response) {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     } else {

@@ -6,7 +6,7 @@ use http::{Request, header, request};
 
 /// The first [`ALLOWANCE`] bytes of a head.
 #[derive(Default)]
-pub struct HeadPrefix {
+pub(crate) struct HeadPrefix {
     bytes: Vec<u8>,
     /// Replaces the bytes once they are all there. It says whether the request is an SSE read.
     wants_events: Option<bool>,
@@ -14,7 +14,7 @@ pub struct HeadPrefix {
 
 impl HeadPrefix {
     #[cold]
-    pub fn push(&mut self, input: &[u8]) {
+    pub(crate) fn push(&mut self, input: &[u8]) {
         if self.wants_events.is_some() {
             return;
         }
@@ -28,18 +28,18 @@ impl HeadPrefix {
     }
 
     /// Whether further input makes no difference.
-    pub fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.wants_events.is_some() || ends_head(&self.bytes)
     }
 
     /// Any SSE read with a longer head counts, because its `Accept` may come later.
-    pub fn is_event_source(&self) -> bool {
+    pub(crate) fn is_event_source(&self) -> bool {
         self.wants_events.unwrap_or_else(|| parse(&self.bytes).is_some_and(|head| is_event_source(&head)))
     }
 }
 
 /// Whether `input` has the empty line that ends a head.
-pub fn ends_head(input: &[u8]) -> bool {
+pub(crate) fn ends_head(input: &[u8]) -> bool {
     let mut lines = memchr::memchr_iter(b'\n', input).map(|end| &input[end + 1..]);
     lines.any(|line| line.starts_with(b"\r\n") || line.starts_with(b"\n"))
 }

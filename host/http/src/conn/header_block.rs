@@ -10,7 +10,7 @@ const CONTINUATION: u8 = 0x9;
 const END_HEADERS: u8 = 0x4;
 
 /// The position in a connection's input.
-pub struct HeaderBlocks {
+pub(crate) struct HeaderBlocks {
     /// The bytes before the next frame header.
     to_skip: usize,
     header: [u8; FRAME_HEADER_LENGTH],
@@ -23,7 +23,7 @@ pub struct HeaderBlocks {
 
 impl HeaderBlocks {
     /// Continues after this many bytes of the connection, which must all belong to its preface.
-    pub fn after(length: usize) -> HeaderBlocks {
+    pub(crate) fn after(length: usize) -> HeaderBlocks {
         HeaderBlocks {
             to_skip: PREFACE_LENGTH.saturating_sub(length),
             header: [0; FRAME_HEADER_LENGTH],
@@ -34,11 +34,11 @@ impl HeaderBlocks {
     }
 
     /// Whether a block of several frames is incomplete. A single frame stays in the connection's own buffer.
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.continues || (self.is_ending && self.to_skip > 0)
     }
 
-    pub fn follow(&mut self, mut input: &[u8]) {
+    pub(crate) fn follow(&mut self, mut input: &[u8]) {
         while !input.is_empty() {
             let length = if self.to_skip > 0 { self.skip(input.len()) } else { self.read_header(input) };
             input = &input[length..];

@@ -34,7 +34,7 @@ const HEADER_BLOCK_BYTES: usize = 512 << 10;
 const INPUT_PER_TURN: usize = 32 << 10;
 
 /// Whether a client is reading, and the means to close its connection if it is not.
-pub struct SocketState {
+pub(crate) struct SocketState {
     clock: Arc<dyn Clock>,
     /// Since when a write has been pending, monotonic.
     blocked_since: Mutex<Option<Duration>>,
@@ -44,7 +44,7 @@ pub struct SocketState {
 }
 
 impl SocketState {
-    pub fn new(env: &Env) -> SocketState {
+    pub(crate) fn new(env: &Env) -> SocketState {
         SocketState {
             clock: env.clock.clone(),
             blocked_since: Mutex::new(None),
@@ -53,12 +53,12 @@ impl SocketState {
         }
     }
 
-    pub fn is_blocked_for(&self, time: Duration) -> bool {
+    pub(crate) fn is_blocked_for(&self, time: Duration) -> bool {
         self.blocked_since.lock().is_some_and(|since| since + time <= self.clock.monotonic())
     }
 
     /// Fails any write that has to wait while `cause` exists. Later responses are not affected.
-    pub fn abort(&self, cause: Weak<dyn Send + Sync>) {
+    pub(crate) fn abort(&self, cause: Weak<dyn Send + Sync>) {
         self.abort_causes.lock().push(cause);
         self.writer.wake();
     }
@@ -71,7 +71,7 @@ impl SocketState {
 }
 
 /// A client's connection, with the charges for its buffers.
-pub struct Metered {
+pub(crate) struct Metered {
     inner: ReadLimit<Box<dyn Connection>>,
     shared: Arc<Shared>,
     client: Arc<ClientConnection>,
@@ -112,7 +112,7 @@ struct Http2 {
 }
 
 impl Metered {
-    pub fn new(
+    pub(crate) fn new(
         inner: ReadLimit<Box<dyn Connection>>,
         shared: Arc<Shared>,
         client: Arc<ClientConnection>,

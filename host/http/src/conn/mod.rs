@@ -3,15 +3,15 @@
 //! Start at `listener`, which accepts a connection and passes it to `connection`.
 
 mod activity;
-pub mod chunked;
+pub(crate) mod chunked;
 pub mod connection;
-pub mod executor;
+pub(crate) mod executor;
 mod head_prefix;
 mod header_block;
-pub mod listener;
-pub mod metered;
+pub(crate) mod listener;
+pub(crate) mod metered;
 mod read_limit;
 pub mod rejection;
 mod socket;
 mod unavailable;
-pub mod write_limit;
+pub(crate) mod write_limit;

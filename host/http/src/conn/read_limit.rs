@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 const MIN_READ: u64 = (8 << 10) - 1;
 
 /// A connection whose reads shrink as the number of connections grows.
-pub struct ReadLimit<C> {
+pub(crate) struct ReadLimit<C> {
     pub inner: C,
     /// Memory for all connections, in bytes.
     pub share: u64,

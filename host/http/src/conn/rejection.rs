@@ -19,7 +19,7 @@ pub fn why(status: StatusCode) -> &'static str {
 }
 
 /// The replacement for hyper's response, or `None` if it is not an error.
-pub fn in_words(bare: &[u8], refuse: fn(StatusCode) -> Response<Bytes>) -> Option<Bytes> {
+pub(crate) fn in_words(bare: &[u8], refuse: fn(StatusCode) -> Response<Bytes>) -> Option<Bytes> {
     let head = std::str::from_utf8(bare.strip_suffix(b"\r\n\r\n")?).ok()?;
     let (first, lines) = head.split_once("\r\n")?;
     let status =

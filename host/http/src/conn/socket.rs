@@ -21,10 +21,10 @@ const MAX_JOINED_WRITE: usize = 1 << 10;
 const FIRST_READ: usize = 4 << 10;
 
 /// How every HTTP/2 connection begins.
-pub const PREFACE: &[u8] = b"PRI * HTTP/2.0";
+pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0";
 
 /// The socket, and what is held as long as it is open.
-pub struct Socket<H: Send + 'static> {
+pub(crate) struct Socket<H: Send + 'static> {
     inner: Option<(Box<dyn Connection>, H)>,
     /// Input that hyper has not seen yet.
     pub unread: Bytes,
@@ -38,7 +38,7 @@ pub struct Socket<H: Send + 'static> {
 }
 
 impl<H: Send + Unpin + 'static> Socket<H> {
-    pub fn new(
+    pub(crate) fn new(
         connection: Box<dyn Connection>,
         held: H,
         refusals: fn(StatusCode) -> Response<Bytes>,
@@ -57,7 +57,7 @@ impl<H: Send + Unpin + 'static> Socket<H> {
     }
 
     /// Waits for enough input to tell the version of HTTP.
-    pub async fn read_ahead(
+    pub(crate) async fn read_ahead(
         mut self,
         limit: Duration,
         stop: impl Future<Output = ()>,

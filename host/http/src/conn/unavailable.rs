@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 /// Serves the [`ProcessRoutes`], and responds 503 to any other request.
 #[derive(Clone)]
-pub struct Unavailable {
+pub(crate) struct Unavailable {
     pub env: Env,
     process: ProcessRoutes,
     node: Option<Arc<Shared>>,
@@ -23,17 +23,17 @@ pub struct Unavailable {
 }
 
 impl Unavailable {
-    pub fn at_limit(node: Arc<Shared>, why: &'static str) -> Unavailable {
+    pub(crate) fn at_limit(node: Arc<Shared>, why: &'static str) -> Unavailable {
         Unavailable { env: node.env.clone(), process: node.process.clone(), node: Some(node), why }
     }
 
-    pub fn without_node(env: Env, process: ProcessRoutes) -> Unavailable {
+    pub(crate) fn without_node(env: Env, process: ProcessRoutes) -> Unavailable {
         let why = "this node is starting, or is standing by because another process serves its streams";
         Unavailable { env, process, node: None, why }
     }
 
     /// The response also closes an HTTP/1 connection.
-    pub async fn respond(self, request: Request<Incoming>) -> Response<Body> {
+    pub(crate) async fn respond(self, request: Request<Incoming>) -> Response<Body> {
         let (head, body) = request.into_parts();
         let id = response::request_id(&head.headers, || self.env.entropy.u64());
         let mut response = match self.process.admin_for(&head) {

@@ -18,13 +18,13 @@ const SMALL_WRITE: usize = (4 << 10) - 32;
 const SHARE_PER_BUFFER: usize = 192 << 10;
 
 /// The reservations for full TLS buffers.
-pub struct TlsBuffers {
+pub(crate) struct TlsBuffers {
     free: Arc<Semaphore>,
     total: usize,
 }
 
 impl TlsBuffers {
-    pub fn new(share: usize) -> TlsBuffers {
+    pub(crate) fn new(share: usize) -> TlsBuffers {
         let total = share / SHARE_PER_BUFFER;
         TlsBuffers { free: Arc::new(Semaphore::new(total)), total }
     }
@@ -39,7 +39,7 @@ impl TlsBuffers {
 }
 
 /// A TLS connection whose writes are small unless it has a reservation.
-pub struct WriteLimit<C> {
+pub(crate) struct WriteLimit<C> {
     inner: C,
     client: Arc<ClientConnection>,
     buffers: Arc<TlsBuffers>,
@@ -48,7 +48,7 @@ pub struct WriteLimit<C> {
 }
 
 impl<C: AsyncWrite + Unpin> WriteLimit<C> {
-    pub fn new(inner: C, client: Arc<ClientConnection>, buffers: Arc<TlsBuffers>) -> WriteLimit<C> {
+    pub(crate) fn new(inner: C, client: Arc<ClientConnection>, buffers: Arc<TlsBuffers>) -> WriteLimit<C> {
         WriteLimit { inner, client, buffers, reservation: None }
     }
 

@@ -76,7 +76,7 @@ impl Drop for Owner {
 }
 
 /// Runs a connection that deliveries may poll. Must be the whole future of a task.
-pub async fn deliverable(future: BoxFuture<'static, ()>) {
+pub(crate) async fn deliverable(future: BoxFuture<'static, ()>) {
     let task = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
     let owner = Owner(Arc::new(Connection { future: Mutex::new(None), task }));
     *owner.0.future.lock() = Some((future, owner.0.clone().into()));

@@ -20,11 +20,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// Bytes encoded at once, which bounds the events queued for a slow client.
-pub const MAX_PIECE: usize = 64 << 10;
+pub(crate) const MAX_PIECE: usize = 64 << 10;
 /// The longest wait for data. SSE readers then get a keep-alive comment.
-pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
+pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// The owner takes a read without any wait for that of a new reader.
-pub const MIN_WAIT: Duration = Duration::from_millis(1);
+pub(crate) const MIN_WAIT: Duration = Duration::from_millis(1);
 /// Size limit of one window.
 const MAX_WINDOW: usize = 256 << 10;
 /// Size limit of the window of a lone reader, which has to bridge only the time until its task runs.
@@ -42,7 +42,7 @@ const CHUNK_OVERHEAD: usize = 128;
 
 /// The recent data of a stream.
 #[derive(Default)]
-pub struct Window {
+pub(crate) struct Window {
     /// Contiguous, up to the end of `last`.
     chunks: VecDeque<Chunk>,
     /// Their memory.
@@ -66,18 +66,18 @@ struct Chunk {
 
 impl Window {
     /// The window of a feed that starts where this read has ended.
-    pub fn after(read: Extent) -> Window {
+    pub(crate) fn after(read: Extent) -> Window {
         Window { last: Some(Extent { start: read.next, ..read }), ..Window::default() }
     }
 
     /// Whether the data at `position` will never be in the window.
-    pub fn has_passed(&self, position: Position) -> bool {
+    pub(crate) fn has_passed(&self, position: Position) -> bool {
         let start = self.chunks.front().map(|chunk| chunk.start).or(self.last.map(|last| last.next));
         start.is_some_and(|start| position < start)
     }
 
     /// Returns about `limit` bytes from `position`, or `None` if that is outside the window.
-    pub fn read(&self, position: Position, limit: u64) -> Option<(Extent, Bytes)> {
+    pub(crate) fn read(&self, position: Position, limit: u64) -> Option<(Extent, Bytes)> {
         let last = self.last?;
         if self.has_passed(position) || position > last.next {
             return None;
@@ -129,7 +129,7 @@ impl Window {
 }
 
 /// The newest data of a stream, which is encoded once for its SSE readers.
-pub struct Append {
+pub(crate) struct Append {
     pub extent: Extent,
     pub bytes: Bytes,
     encoded: OnceLock<Encoded>,
@@ -150,7 +150,7 @@ impl Append {
 
     /// Returns the `data` and `control` events, and advances `encoder` past them. A new frame must pass `reserve`, or
     /// nothing happens.
-    pub fn events(
+    pub(crate) fn events(
         &self,
         encoder: &mut Encoder,
         cursor: u64,
@@ -209,7 +209,7 @@ impl Drop for Reservation<'_> {
 
 /// Follows the stream from the end of the window, or else from its tail. Returns after a failure, or once it is of no
 /// use to a lone reader.
-pub async fn run(source: &Source, window: &watch::Sender<Window>, readers: &AtomicUsize) {
+pub(crate) async fn run(source: &Source, window: &watch::Sender<Window>, readers: &AtomicUsize) {
     let shared = &source.shared;
     let share = shared.settings.memory.connections.and_then(|share| usize::try_from(share / 4).ok());
     let limit = share.unwrap_or(MAX_WINDOWS).min(MAX_WINDOWS);

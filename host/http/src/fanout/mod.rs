@@ -14,12 +14,13 @@ mod push;
 mod query;
 mod reader;
 mod source;
-pub mod upstream;
+pub(crate) mod upstream;
 
-pub use delivery::deliverable;
-pub use feed::MAX_PIECE;
-pub use query::ReadError;
-pub use reader::{Audiences, Next, Reader};
+pub(crate) use delivery::deliverable;
+pub(crate) use feed::MAX_PIECE;
+pub(crate) use query::ReadError;
+pub(crate) use reader::Audiences;
+pub(crate) use reader::{Next, Reader};
 
 headwater_node_env::counters! {
     /// Counters of the reads behind long-polls and SSE responses.

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// What to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Query {
+pub(crate) struct Query {
     pub stream: StreamId,
     /// Identifies the offset lineage that the readers use.
     pub offsets: StreamId,
@@ -42,7 +42,7 @@ enum Origin {
 
 /// The range of a result, and the state of the stream at its end. See [`headwater_node_stream::Read`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Extent {
+pub(crate) struct Extent {
     /// The first retained position.
     pub earliest: Position,
     pub start: Position,
@@ -56,23 +56,23 @@ pub struct Extent {
 }
 
 impl Extent {
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.next.0.saturating_sub(self.start.0)
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// Whether it is a few bytes at the tail of a stream that is not closed.
-    pub fn is_small_append(&self) -> bool {
+    pub(crate) fn is_small_append(&self) -> bool {
         self.up_to_date && !self.eof && (1..=MAX_PUSH).contains(&self.len())
     }
 }
 
 /// Why a read failed. Unless described, a variant means the same as in [`StreamError`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ReadError {
+pub(crate) enum ReadError {
     NotFound,
     Deleted,
     Gone(Position),
@@ -86,11 +86,11 @@ pub enum ReadError {
 }
 
 impl ReadError {
-    pub fn unavailable(cause: impl ToString) -> ReadError {
+    pub(crate) fn unavailable(cause: impl ToString) -> ReadError {
         ReadError::Unavailable(cause.to_string())
     }
 
-    pub fn of(error: StreamError, shared: &Shared) -> ReadError {
+    pub(crate) fn of(error: StreamError, shared: &Shared) -> ReadError {
         match error {
             StreamError::NotFound => ReadError::NotFound,
             StreamError::Deleted => ReadError::Deleted,
@@ -104,11 +104,11 @@ impl ReadError {
     }
 }
 
-pub type ReadResult = Result<(Extent, Body), ReadError>;
+pub(crate) type ReadResult = Result<(Extent, Body), ReadError>;
 
 impl Query {
     /// Reads on this node, which opens or places the stream if it has no owner.
-    pub async fn run(self, shared: &Shared) -> ReadResult {
+    pub(crate) async fn run(self, shared: &Shared) -> ReadResult {
         let Some(streams) = shared.streams.load_full() else {
             return Err(ReadError::unavailable("the stream's owner has no session"));
         };

@@ -29,7 +29,7 @@ const LINGER: Duration = Duration::from_secs(1);
 
 /// The audiences of a node, and what they have in common.
 #[derive(Default)]
-pub struct Audiences {
+pub(crate) struct Audiences {
     /// By stream and offset lineage.
     streams: Mutex<HashMap<(StreamId, StreamId), Weak<Audience>>>,
     /// The memory of all windows.
@@ -123,7 +123,7 @@ impl Drop for Audience {
 }
 
 /// One long-poll or SSE response.
-pub struct Reader {
+pub(crate) struct Reader {
     audience: Arc<Audience>,
     feed: Option<watch::Receiver<Window>>,
     attachment: Option<Attachment>,
@@ -135,7 +135,7 @@ pub struct Reader {
 }
 
 /// What follows a reader's position.
-pub enum Next {
+pub(crate) enum Next {
     Append(Arc<Append>),
     /// Like `Append`, but shared with no other reader.
     Own(Extent, Bytes),
@@ -145,7 +145,7 @@ pub enum Next {
 
 impl Reader {
     /// Adds a reader to a stream's audience.
-    pub fn new(shared: &Arc<Shared>, target: &Target) -> Reader {
+    pub(crate) fn new(shared: &Arc<Shared>, target: &Target) -> Reader {
         let id = target.id;
         let offsets = target.lineage.id();
         let counted = shared.streams.load().as_deref().and_then(|streams| streams.count_reader(id));
@@ -176,12 +176,12 @@ impl Reader {
     }
 
     /// Announces that the reader will take many appends, so that it pays to have them pushed to this node.
-    pub fn stay(&mut self) {
+    pub(crate) fn stay(&mut self) {
         self.next_lone_feed = Some(Duration::ZERO);
     }
 
     /// Reads what the stream has now, without waiting. `owner` is the node that routing chose.
-    pub async fn current(
+    pub(crate) async fn current(
         &mut self,
         from: ReadFrom,
         limit: u64,
@@ -223,7 +223,7 @@ impl Reader {
     }
 
     /// Waits for what follows `position`.
-    pub async fn next(&mut self, position: Position, limit: u64) -> Result<Next, ReadError> {
+    pub(crate) async fn next(&mut self, position: Position, limit: u64) -> Result<Next, ReadError> {
         if let Some(next) = self.next_from_feed(position, limit).await {
             self.count_shared();
             return next;
@@ -252,7 +252,7 @@ impl Reader {
     }
 
     /// Waits until there is data after `position`, or the stream is closed.
-    pub async fn more(&mut self, position: Position, limit: u64) -> Result<Read, ReadError> {
+    pub(crate) async fn more(&mut self, position: Position, limit: u64) -> Result<Read, ReadError> {
         loop {
             match self.next(position, limit).await? {
                 Next::Append(append) => return Ok(self.buffered(append.extent, append.bytes.clone())),
@@ -317,7 +317,7 @@ impl Reader {
     }
 
     /// Where this reader's own reads come from.
-    pub fn origin(&self) -> Origin {
+    pub(crate) fn origin(&self) -> Origin {
         let Source { shared, id, .. } = &self.audience.source;
         match owner_of(&shared.log.view(), *id) {
             Some(owner) if owner != shared.node => Origin::Peer,
@@ -342,7 +342,7 @@ impl Reader {
     }
 
     /// A read of bytes that are in memory.
-    pub fn buffered(&self, extent: Extent, bytes: Bytes) -> Read {
+    pub(crate) fn buffered(&self, extent: Extent, bytes: Bytes) -> Read {
         self.result(extent, stream::iter((!bytes.is_empty()).then_some(Ok(bytes))).boxed())
     }
 
@@ -361,12 +361,12 @@ impl Reader {
     }
 
     /// Why the stream was closed, once a read has reached its end.
-    pub fn close_reason(&self) -> Option<CloseReason> {
+    pub(crate) fn close_reason(&self) -> Option<CloseReason> {
         self.audience.close_reason.get().copied()
     }
 
     /// Keeps the reason that came with a read.
-    pub fn record_close_reason(&self, reason: Option<CloseReason>) {
+    pub(crate) fn record_close_reason(&self, reason: Option<CloseReason>) {
         if let Some(reason) = reason {
             self.audience.close_reason.get_or_init(|| reason);
         }

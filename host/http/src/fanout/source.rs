@@ -23,7 +23,7 @@ const CUT_OFF_TIMEOUT: Duration = Duration::from_millis(750);
 
 /// A stream with one lineage of offsets.
 #[derive(Clone)]
-pub struct Source {
+pub(crate) struct Source {
     pub shared: Arc<Shared>,
     pub id: StreamId,
     pub offsets: StreamId,
@@ -31,7 +31,7 @@ pub struct Source {
 
 impl Source {
     /// Reads about `limit` bytes. The result may be empty before `wait` has passed. `node` is asked first.
-    pub fn read(
+    pub(crate) fn read(
         &self,
         from: ReadFrom,
         limit: u64,
@@ -42,7 +42,7 @@ impl Source {
     }
 
     /// Like [`Source::read`], but the body may continue with pushed appends. The caller must take them promptly.
-    pub fn follow(&self, from: ReadFrom, limit: u64, wait: Duration) -> BoxFuture<'_, ReadResult> {
+    pub(crate) fn follow(&self, from: ReadFrom, limit: u64, wait: Duration) -> BoxFuture<'_, ReadResult> {
         self.run(Query { wants_pushes: true, ..self.query(from, limit, wait) }, None)
     }
 
@@ -127,7 +127,7 @@ impl Source {
     }
 
     /// Makes the body of a read continue from the current owner if it is interrupted.
-    pub fn resumable(&self, extent: Extent, body: Body) -> Body {
+    pub(crate) fn resumable(&self, extent: Extent, body: Body) -> Body {
         if extent.is_empty() {
             return stream::empty().boxed();
         }
@@ -157,7 +157,7 @@ impl Source {
 
 /// Signals changes of the registered sessions, so that reads need not wake for every other metadata change.
 #[derive(Default)]
-pub struct Sessions(OnceLock<watch::Receiver<()>>);
+pub(crate) struct Sessions(OnceLock<watch::Receiver<()>>);
 
 impl Sessions {
     /// Resolves once the session is no longer registered.

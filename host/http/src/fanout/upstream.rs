@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The HTTP method of a query.
-pub const METHOD: &str = "HEADWATER-FOLLOW";
+pub(crate) const METHOD: &str = "HEADWATER-FOLLOW";
 const MESSAGE: HeaderName = HeaderName::from_static("headwater-follow");
 
 /// Runs a query on `node`.
@@ -52,7 +52,7 @@ pub(super) async fn send(shared: &Shared, node: NodeId, query: Query) -> ReadRes
 }
 
 /// Responds to the query of another node.
-pub async fn serve(shared: &Arc<Shared>, headers: HeaderMap) -> Response<ForwardBody> {
+pub(crate) async fn serve(shared: &Arc<Shared>, headers: HeaderMap) -> Response<ForwardBody> {
     count(&shared.audiences.counters.peer_reads);
     let query = decode(&headers);
     drop(headers);

@@ -10,13 +10,13 @@ use std::task::{Context, Poll};
 use tokio::runtime::Handle;
 
 /// A request that continues on a task of its own if it is dropped. That is cheaper than always spawning it.
-pub struct DetachOnDrop {
+pub(crate) struct DetachOnDrop {
     request: Option<BoxFuture<'static, Response<Body>>>,
     shared: Arc<Shared>,
 }
 
 impl DetachOnDrop {
-    pub fn new(request: BoxFuture<'static, Response<Body>>, shared: Arc<Shared>) -> DetachOnDrop {
+    pub(crate) fn new(request: BoxFuture<'static, Response<Body>>, shared: Arc<Shared>) -> DetachOnDrop {
         DetachOnDrop { request: Some(request), shared }
     }
 }

@@ -3,7 +3,7 @@
 mod detach;
 mod dispatch;
 mod member;
-pub mod peer_handler;
+pub(crate) mod peer_handler;
 mod respond;
 
 pub use respond::starting;

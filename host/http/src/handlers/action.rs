@@ -26,8 +26,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// What follows the reserved segment.
-pub const TRIM: &str = "trim";
-pub const RENEW: &str = "renew";
+pub(crate) const TRIM: &str = "trim";
+pub(crate) const RENEW: &str = "renew";
 
 #[derive(Clone, Copy, PartialEq)]
 enum Action {
@@ -36,7 +36,7 @@ enum Action {
 }
 
 /// `path` is [`TRIM`] or [`RENEW`].
-pub async fn handle(
+pub(crate) async fn handle(
     shared: &Arc<Shared>,
     input: PolicyInput<'_>,
     root: &str,

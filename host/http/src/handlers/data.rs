@@ -16,7 +16,7 @@ use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 
 /// The response to an append. `sends_data`: it came from a producer, with a body.
-pub fn appended(appended: Appended, lineage: &Lineage, sends_data: bool) -> Response<Body> {
+pub(crate) fn appended(appended: Appended, lineage: &Lineage, sends_data: bool) -> Response<Body> {
     let fresh = sends_data && !appended.duplicate;
     let mut response = response::empty(if fresh { StatusCode::OK } else { StatusCode::NO_CONTENT });
     let headers = response.headers_mut();
@@ -33,7 +33,7 @@ pub fn appended(appended: Appended, lineage: &Lineage, sends_data: bool) -> Resp
 }
 
 /// Like [`appended`], with the tag for the next `If-Match`.
-pub fn appended_with_tag(result: Appended, lineage: &Lineage, sends_data: bool) -> Response<Body> {
+pub(crate) fn appended_with_tag(result: Appended, lineage: &Lineage, sends_data: bool) -> Response<Body> {
     // With the tail's tag, the sender of a duplicate would overlook the appends since its first attempt.
     let tag = (!result.duplicate || result.producer.is_none()).then(|| etag::of_tail(lineage, result.tail));
     let mut response = appended(result, lineage, sends_data);
@@ -44,7 +44,7 @@ pub fn appended_with_tag(result: Appended, lineage: &Lineage, sends_data: bool) 
 }
 
 /// Adds the stream metadata headers of PUT and HEAD.
-pub fn describe(info: &Info, lineage: &Lineage, response: &mut Response<Body>) {
+pub(crate) fn describe(info: &Info, lineage: &Lineage, response: &mut Response<Body>) {
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, content_type(&info.content_type));
     headers.insert(names::NEXT_OFFSET, offset::header(lineage, info.tail));
@@ -67,7 +67,7 @@ pub fn describe(info: &Info, lineage: &Lineage, response: &mut Response<Body>) {
 }
 
 /// Adds the reason of a close, if it had one.
-pub fn add_close_reason(reason: Option<CloseReason>, response: &mut Response<Body>) {
+pub(crate) fn add_close_reason(reason: Option<CloseReason>, response: &mut Response<Body>) {
     let Some(reason) = reason else { return };
     let headers = response.headers_mut();
     headers.insert(names::CLOSE_REASON, HeaderValue::from_static(reason.as_str()));
@@ -76,12 +76,12 @@ pub fn add_close_reason(reason: Option<CloseReason>, response: &mut Response<Bod
 }
 
 /// Converts a stored content type, which was validated as a header on arrival.
-pub fn content_type(text: &str) -> HeaderValue {
+pub(crate) fn content_type(text: &str) -> HeaderValue {
     HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static(headers::DEFAULT_CONTENT_TYPE))
 }
 
 /// The response that carries what was read.
-pub fn data(read: Read, lineage: &Lineage) -> Response<Body> {
+pub(crate) fn data(read: Read, lineage: &Lineage) -> Response<Body> {
     let mut response = response::empty(StatusCode::OK);
     position(&read, lineage, &mut response);
     let json = is_json(&read.content_type);
@@ -123,7 +123,7 @@ fn as_array(stored: u64, pieces: stream::Body) -> impl Stream<Item = Result<Byte
 }
 
 /// The 304 response.
-pub fn not_modified(read: &Read, lineage: &Lineage) -> Response<Body> {
+pub(crate) fn not_modified(read: &Read, lineage: &Lineage) -> Response<Body> {
     let mut response = response::empty(StatusCode::NOT_MODIFIED);
     position(read, lineage, &mut response);
     response
@@ -141,7 +141,7 @@ fn position(read: &Read, lineage: &Lineage, response: &mut Response<Body>) {
 }
 
 /// Whether a stream re-created under the same name could serve other bytes for this offset.
-pub fn is_reusable(from: ReadFrom, lineage: &Lineage) -> bool {
+pub(crate) fn is_reusable(from: ReadFrom, lineage: &Lineage) -> bool {
     match from {
         ReadFrom::Start | ReadFrom::Now => true,
         ReadFrom::At(position) => lineage.is_inherited(position),
@@ -149,7 +149,7 @@ pub fn is_reusable(from: ReadFrom, lineage: &Lineage) -> bool {
 }
 
 /// The `Cache-Control` of a read. `lifetime` is the number of seconds until the stream expires.
-pub fn cache_control(revalidate: bool, lifetime: Option<u64>) -> HeaderValue {
+pub(crate) fn cache_control(revalidate: bool, lifetime: Option<u64>) -> HeaderValue {
     const WHOLE: HeaderValue = HeaderValue::from_static("public, max-age=60, stale-while-revalidate=300");
     match (revalidate, lifetime) {
         (true, _) => HeaderValue::from_static("public, no-cache"),

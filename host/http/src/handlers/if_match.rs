@@ -14,12 +14,12 @@ pub(super) struct IfMatch {
 }
 
 impl IfMatch {
-    pub fn parse(requested: &HeaderMap, lineage: &Lineage) -> IfMatch {
+    pub(crate) fn parse(requested: &HeaderMap, lineage: &Lineage) -> IfMatch {
         IfMatch { required: etag::required_tail(requested, lineage) }
     }
 
     /// The tail that satisfies both this header and the request's expected offset. If they differ, none does.
-    pub fn expected_tail(self, expected: Option<Position>) -> Option<Position> {
+    pub(crate) fn expected_tail(self, expected: Option<Position>) -> Option<Position> {
         match (expected, self.required) {
             (Some(expected), Some(required)) if expected != required => Some(NOWHERE),
             _ => expected.or(self.required),
@@ -27,7 +27,7 @@ impl IfMatch {
     }
 
     /// Returns the stream's tail if the result of the append shows that the header does not match it.
-    pub fn mismatch(self, result: &Result<Appended, StreamError>) -> Option<Position> {
+    pub(crate) fn mismatch(self, result: &Result<Appended, StreamError>) -> Option<Position> {
         let required = self.required?;
         let tail = match result {
             Err(StreamError::NotExpected { tail }) => *tail,

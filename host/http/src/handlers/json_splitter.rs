@@ -10,20 +10,20 @@ use tokio::sync::Semaphore;
 /// A larger body is split on a blocking thread, because the largest can occupy a worker for a second.
 const MAX_INLINE: usize = 1 << 20;
 
-pub struct JsonSplitter {
+pub(crate) struct JsonSplitter {
     threads: Arc<Semaphore>,
     env: Env,
 }
 
 impl JsonSplitter {
     /// Uses up to one blocking thread per core.
-    pub fn new(env: Env) -> JsonSplitter {
+    pub(crate) fn new(env: Env) -> JsonSplitter {
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get());
         JsonSplitter { threads: Arc::new(Semaphore::new(cores)), env }
     }
 
     /// Returns the stored form of the messages in `body`; see [`json::split`].
-    pub async fn split(&self, body: Bytes, empty: EmptyArray) -> Result<Bytes, InvalidBody> {
+    pub(crate) async fn split(&self, body: Bytes, empty: EmptyArray) -> Result<Bytes, InvalidBody> {
         if body.len() <= MAX_INLINE {
             return json::split(&body, empty);
         }

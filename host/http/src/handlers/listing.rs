@@ -14,14 +14,14 @@ use serde_json::json;
 use std::sync::Arc;
 
 /// What follows the reserved segment.
-pub const PATH: &str = "streams";
+pub(crate) const PATH: &str = "streams";
 const DEFAULT_LIMIT: usize = 100;
 const MAX_LIMIT: usize = 1000;
 /// The most that an entry takes besides its name and content type.
 const ENTRY_OVERHEAD: usize = 128;
 
 #[derive(Debug, Default, PartialEq)]
-pub struct Query {
+pub(crate) struct Query {
     prefix: Option<String>,
     after: Option<String>,
     limit: Option<usize>,
@@ -29,7 +29,7 @@ pub struct Query {
 }
 
 impl Query {
-    pub fn parse(text: &str) -> Result<Query, Problem> {
+    pub(crate) fn parse(text: &str) -> Result<Query, Problem> {
         let invalid = |detail| Problem::new(StatusCode::BAD_REQUEST, "query", detail);
         let mut query = Query::default();
         for (key, value) in url::form_urlencoded::parse(text.as_bytes()) {
@@ -61,7 +61,7 @@ impl Query {
 }
 
 /// `grant` is `None` on a node that needs no credentials.
-pub async fn list(
+pub(crate) async fn list(
     shared: &Shared,
     grant: Option<&Grant>,
     root: &str,

@@ -1,15 +1,15 @@
 //! Request handlers and the responses they build.
 
-pub mod action;
-pub mod batch;
-pub mod data;
+pub(crate) mod action;
+pub(crate) mod batch;
+pub(crate) mod data;
 mod history;
 mod if_match;
-pub mod json_splitter;
-pub mod listing;
-pub mod live;
-pub mod reserved;
-pub mod signed_url;
-pub mod stream;
-pub mod subscriptions;
+pub(crate) mod json_splitter;
+pub(crate) mod listing;
+pub(crate) mod live;
+pub(crate) mod reserved;
+pub(crate) mod signed_url;
+pub(crate) mod stream;
+pub(crate) mod subscriptions;
 mod usage;

@@ -19,7 +19,7 @@ use std::sync::Arc;
 const ROUTES: [&str; 6] =
     [batch::PATH, action::TRIM, action::RENEW, listing::PATH, usage::PATH, signed_url::PATH];
 
-pub async fn handle(
+pub(crate) async fn handle(
     shared: &Arc<Shared>,
     input: PolicyInput<'_>,
     root: &str,

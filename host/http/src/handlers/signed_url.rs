@@ -12,7 +12,7 @@ use serde::Deserialize;
 use std::time::Duration;
 
 /// What follows the reserved segment.
-pub const PATH: &str = "signed-urls";
+pub(crate) const PATH: &str = "signed-urls";
 const DEFAULT_LIFETIME: Duration = Duration::from_secs(300);
 
 #[derive(Deserialize)]
@@ -23,7 +23,7 @@ struct SignRequest {
 }
 
 /// Returns the canonical name and the lifetime.
-pub fn parse(body: &[u8]) -> Result<(String, Duration), Problem> {
+pub(crate) fn parse(body: &[u8]) -> Result<(String, Duration), Problem> {
     let invalid = |detail: String| Problem::new(StatusCode::BAD_REQUEST, "invalid-body", detail);
     let request: SignRequest = serde_json::from_slice(json::strip_bom(body))
         .map_err(|error| invalid(format!("invalid request body: {error}")))?;
@@ -36,7 +36,7 @@ pub fn parse(body: &[u8]) -> Result<(String, Duration), Problem> {
     Ok((stream.into_owned(), lifetime))
 }
 
-pub async fn sign(
+pub(crate) async fn sign(
     auth: &Authenticator,
     grant: &Grant,
     head: &request::Parts,

@@ -36,7 +36,7 @@ use std::time::Duration;
 type HandlerResult = Result<Response<Body>, Failure>;
 
 /// One request at the node that serves it.
-pub struct Handler<'a> {
+pub(crate) struct Handler<'a> {
     pub shared: &'a Arc<Shared>,
     pub streams: &'a Streams,
     pub head: &'a request::Parts,
@@ -46,7 +46,7 @@ pub struct Handler<'a> {
 
 /// Why a request was not served here.
 #[derive(Debug)]
-pub enum Failure {
+pub(crate) enum Failure {
     /// The request failed.
     Problem(Problem),
     /// The stream belongs to the given node.
@@ -72,7 +72,7 @@ impl<P: Into<Problem>> From<P> for Failure {
 /// The operations.
 impl Handler<'_> {
     /// POST.
-    pub async fn append(
+    pub(crate) async fn append(
         &self,
         exchange: &mut Exchange,
         target: &Target,
@@ -141,7 +141,7 @@ impl Handler<'_> {
     }
 
     /// PUT.
-    pub async fn create(
+    pub(crate) async fn create(
         &self,
         exchange: &mut Exchange,
         known: Option<&Target>,
@@ -245,7 +245,7 @@ impl Handler<'_> {
     }
 
     /// GET.
-    pub async fn read(
+    pub(crate) async fn read(
         &self,
         exchange: &mut Exchange,
         query: Query,
@@ -334,7 +334,7 @@ impl Handler<'_> {
     }
 
     /// HEAD.
-    pub async fn inspect(&self, target: &Target) -> HandlerResult {
+    pub(crate) async fn inspect(&self, target: &Target) -> HandlerResult {
         let info = self.step(target, self.deadline, self.streams.info(target.id)).await?;
         let info = info.map_err(|e| self.failed(e, Some(target)))?;
 
@@ -349,7 +349,7 @@ impl Handler<'_> {
     }
 
     /// DELETE.
-    pub async fn delete(&self, target: &Target) -> HandlerResult {
+    pub(crate) async fn delete(&self, target: &Target) -> HandlerResult {
         // Retrying the deletion of one stream must not delete another.
         if self.head.uri.path() != &*target.name && self.shared.log.view().is_ambiguous(target.id) {
             return Err(Problem::inexact_name().into());
@@ -367,7 +367,7 @@ impl Handler<'_> {
     }
 
     /// Requests an owner for the stream. See [`Streams::place`].
-    pub async fn place(
+    pub(crate) async fn place(
         &self,
         target: &Target,
         cause: PlacementCause,

@@ -11,10 +11,10 @@ use serde_json::json;
 use std::time::Duration;
 
 /// What follows the reserved segment.
-pub const PATH: &str = "usage";
+pub(crate) const PATH: &str = "usage";
 
 /// `grant` is `None` on a node that needs no credentials.
-pub async fn report(
+pub(crate) async fn report(
     shared: &Shared,
     grant: Option<&Grant>,
     root: &str,

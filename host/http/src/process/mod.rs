@@ -1,7 +1,7 @@
 //! What the client listener serves for the process, whether or not that has a running node.
 
-pub mod probe;
-pub mod public_admin;
+pub(crate) mod probe;
+pub(crate) mod public_admin;
 
 use crate::body::Body;
 use headwater_node_protocol::public_admin::is_admin_path;

@@ -1,8 +1,8 @@
 //! Parses the parts of a request that do not depend on the stream. Pure.
 
-pub mod present;
-pub mod spelling;
-pub mod user_agent;
+pub(crate) mod present;
+pub(crate) mod spelling;
+pub(crate) mod user_agent;
 
 use crate::error::Problem;
 use headwater_node_metadata::{CloseAfter, CloseOptions};
@@ -18,14 +18,14 @@ use present::Present;
 
 /// Who sent a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sender {
+pub(crate) enum Sender {
     Client,
     /// Another node forwarded it. It must not be forwarded or redirected again.
     Peer,
 }
 
 /// A well-formed stream request.
-pub struct StreamRequest {
+pub(crate) struct StreamRequest {
     pub operation: Operation,
     pub query: Query,
     /// Boxed, because every request future has room for it.
@@ -36,7 +36,7 @@ pub struct StreamRequest {
 
 impl StreamRequest {
     /// The header that sets a close timer or a close reason, if there is one.
-    pub fn closing_header(&self) -> Option<&'static str> {
+    pub(crate) fn closing_header(&self) -> Option<&'static str> {
         match self.closing {
             CloseOptions { after: CloseAfter::Seconds(_), .. } => Some("`Headwater-Close-After`"),
             CloseOptions { reason: Some(_), .. } => Some("`Headwater-Close-Reason`"),
@@ -45,7 +45,7 @@ impl StreamRequest {
     }
 
     /// Whether the client could not tell if the request took effect twice.
-    pub fn is_repeatable(&self, head: &request::Parts, present: Present) -> bool {
+    pub(crate) fn is_repeatable(&self, head: &request::Parts, present: Present) -> bool {
         match self.operation {
             Operation::Append => present.producer && head.headers.contains_key(names::PRODUCER_ID),
             // A later `now` would skip appends.
@@ -57,7 +57,7 @@ impl StreamRequest {
 }
 
 /// Parses and validates a stream request.
-pub fn parse_head(head: &request::Parts, present: Present) -> Result<StreamRequest, Problem> {
+pub(crate) fn parse_head(head: &request::Parts, present: Present) -> Result<StreamRequest, Problem> {
     if present.expect
         && fields::list(&head.headers, header::EXPECT)
             .any(|expect| !expect.eq_ignore_ascii_case(b"100-continue"))
@@ -124,13 +124,13 @@ fn operation(method: &Method, live: Live) -> Option<Operation> {
 }
 
 /// Checks the combined length of path and query.
-pub fn check_target(head: &request::Parts) -> Result<(), Problem> {
+pub(crate) fn check_target(head: &request::Parts) -> Result<(), Problem> {
     let target = head.uri.path_and_query().map_or("", |target| target.as_str());
     if target.len() > MAX_TARGET { Err(Problem::target_too_long()) } else { Ok(()) }
 }
 
 /// The path and query without signatures, and without tokens that a client put there by mistake.
-pub fn loggable_target(uri: &Uri) -> String {
+pub(crate) fn loggable_target(uri: &Uri) -> String {
     let Some(query) = uri.query() else { return uri.path().to_owned() };
     let is_secret = |pair: &str| pair.contains("signature=") || pair.contains("token=");
     let pairs: Vec<_> =
@@ -139,11 +139,11 @@ pub fn loggable_target(uri: &Uri) -> String {
 }
 
 /// Whether the request is an SSE read.
-pub fn wants_events(head: &request::Parts) -> bool {
+pub(crate) fn wants_events(head: &request::Parts) -> bool {
     head.method == Method::GET && query::parse(head.uri.query()).is_ok_and(|query| query.live == Live::Sse)
 }
 
 /// Whether the request is an SSE read by a browser's `EventSource`.
-pub fn is_event_source(head: &request::Parts) -> bool {
+pub(crate) fn is_event_source(head: &request::Parts) -> bool {
     headers::is_event_source(&head.headers) && wants_events(head)
 }

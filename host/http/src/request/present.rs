@@ -5,7 +5,7 @@ use http::HeaderMap;
 /// The optional headers that every append is checked for. A field says that one of its headers is present, not that it
 /// is valid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Present {
+pub(crate) struct Present {
     /// `Producer-Id`, `Producer-Epoch` or `Producer-Seq`.
     pub producer: bool,
     /// `Stream-Seq`, `Stream-Expected-Offset` or `If-Match`.
@@ -20,7 +20,7 @@ pub struct Present {
 }
 
 impl Present {
-    pub fn of(headers: &HeaderMap) -> Present {
+    pub(crate) fn of(headers: &HeaderMap) -> Present {
         let mut present = Present::default();
         for name in headers.keys() {
             match name.as_str() {

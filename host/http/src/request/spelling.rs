@@ -8,7 +8,7 @@ use percent_encoding::{CONTROLS, percent_decode_str, utf8_percent_encode};
 use std::borrow::Cow;
 
 /// The name that a path stands for: its canonical form, unless a stream is stored under exactly this path.
-pub fn effective_name<'p>(view: &View, path: &'p str) -> Result<Cow<'p, str>, Problem> {
+pub(crate) fn effective_name<'p>(view: &View, path: &'p str) -> Result<Cow<'p, str>, Problem> {
     let canonical = canonical_name(path);
     let is_stored = || view.stream_by_name(path).is_some_and(|stream| &*stream.name == path);
     if canonical == path || view.version() < V15 || is_stored() {
@@ -26,7 +26,7 @@ fn is_ambiguous(path: &str) -> bool {
 }
 
 /// The request target in ASCII, for a redirect. `None` if escaping it would address another stream.
-pub fn redirect_target<'u>(view: &View, uri: &'u Uri) -> Option<Cow<'u, str>> {
+pub(crate) fn redirect_target<'u>(view: &View, uri: &'u Uri) -> Option<Cow<'u, str>> {
     let escape = |text| Cow::from(utf8_percent_encode(text, CONTROLS));
     let target = uri.path_and_query().map_or("/", |target| target.as_str());
     let sent = uri.path();

@@ -5,22 +5,22 @@ use http::{HeaderMap, HeaderName, header};
 
 /// With the value `1`, the client resends `Authorization` and the body when it follows a redirect. With `0`, it
 /// cannot follow one.
-pub const FOLLOW_REDIRECTS: HeaderName = HeaderName::from_static("headwater-follow-redirects");
+pub(crate) const FOLLOW_REDIRECTS: HeaderName = HeaderName::from_static("headwater-follow-redirects");
 
 /// Whether the request has any `Producer-*` header.
-pub fn is_producer(headers: &HeaderMap) -> bool {
+pub(crate) fn is_producer(headers: &HeaderMap) -> bool {
     [names::PRODUCER_ID, names::PRODUCER_EPOCH, names::PRODUCER_SEQ]
         .iter()
         .any(|name| headers.contains_key(name))
 }
 
 /// Whether the request is from `headwater-client`, on which the commands are built.
-pub fn is_rust_client(headers: &HeaderMap) -> bool {
+pub(crate) fn is_rust_client(headers: &HeaderMap) -> bool {
     product(headers) == Some(b"headwater")
 }
 
 /// Whether the client is known to fail on a 307, or to take it for a success.
-pub fn cannot_follow_redirects(headers: &HeaderMap, has_body: bool) -> bool {
+pub(crate) fn cannot_follow_redirects(headers: &HeaderMap, has_body: bool) -> bool {
     // The `fetch` of Node cannot send bytes or a stream twice, and no header tells those from a string.
     if has_body && is_node(headers) {
         return headers.get(FOLLOW_REDIRECTS).is_none_or(|value| value != "1");

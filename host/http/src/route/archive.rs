@@ -43,7 +43,7 @@ impl Router<'_> {
 
 impl Shared {
     /// Once a stream is archived, only its deletion, start and retention can be ahead of the archive.
-    pub fn is_ahead_of_archive(&self, stream: Option<StreamId>, reveals_start: bool) -> bool {
+    pub(crate) fn is_ahead_of_archive(&self, stream: Option<StreamId>, reveals_start: bool) -> bool {
         let view = self.log.view();
         let stream = stream.and_then(|id| view.stream(id));
         let Some(stream) = stream.filter(|stream| !stream.deleted && !stream.damaged) else { return true };

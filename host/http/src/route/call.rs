@@ -105,7 +105,7 @@ impl PolicyInput<'_> {
     }
 
     /// Any node serves the subscription API, so only a rejection applies to it.
-    pub async fn admit_reserved(&self, deadline: Duration) -> Result<(), Problem> {
+    pub(crate) async fn admit_reserved(&self, deadline: Duration) -> Result<(), Problem> {
         let operation = match self.head.method {
             Method::PUT | Method::PATCH => Operation::Create,
             Method::POST => Operation::Append,
@@ -116,7 +116,7 @@ impl PolicyInput<'_> {
     }
 
     /// Fails if the policy rejects this operation on the stream with this canonical name.
-    pub async fn admit_as(
+    pub(crate) async fn admit_as(
         &self,
         operation: Operation,
         name: &str,

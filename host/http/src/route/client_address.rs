@@ -6,13 +6,13 @@ use ipnet::IpNet;
 use std::net::{IpAddr, SocketAddr};
 
 /// Carries the client's address between nodes. Ignored on the client listener.
-pub const CLIENT: HeaderName = HeaderName::from_static("headwater-client");
+pub(crate) const CLIENT: HeaderName = HeaderName::from_static("headwater-client");
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
 /// The nearest hop that is not a trusted proxy, or `None` if a proxy reports an invalid address.
 ///
 /// `Forwarded` is not a fallback: a proxy passes on the header that it does not set, so clients could forge it.
-pub fn resolve(remote: IpAddr, headers: &HeaderMap, trusted: &[IpNet]) -> Option<IpAddr> {
+pub(crate) fn resolve(remote: IpAddr, headers: &HeaderMap, trusted: &[IpNet]) -> Option<IpAddr> {
     let mut client = remote.to_canonical();
     if is_trusted(client, trusted) {
         let lines = headers.get_all(FORWARDED_FOR).into_iter().rev();
@@ -28,7 +28,7 @@ pub fn resolve(remote: IpAddr, headers: &HeaderMap, trusted: &[IpNet]) -> Option
 }
 
 /// Whether [`resolve`] returns the address of a proxy, because that is not trusted or does not name its client.
-pub fn is_hidden(remote: IpAddr, headers: &HeaderMap, trusted: &[IpNet]) -> bool {
+pub(crate) fn is_hidden(remote: IpAddr, headers: &HeaderMap, trusted: &[IpNet]) -> bool {
     is_proxied(headers)
         && !(is_trusted(remote.to_canonical(), trusted) && headers.contains_key(FORWARDED_FOR))
 }
@@ -38,7 +38,7 @@ fn is_trusted(address: IpAddr, trusted: &[IpNet]) -> bool {
 }
 
 /// The client of a request that another node forwarded.
-pub fn from_peer(headers: &HeaderMap) -> Option<IpAddr> {
+pub(crate) fn from_peer(headers: &HeaderMap) -> Option<IpAddr> {
     parse(headers.get(CLIENT)?.as_bytes())
 }
 

@@ -24,7 +24,7 @@ use std::sync::Arc;
 const MAX_KEPT_BODY: usize = 4 << 20;
 
 /// Forwards a request to `node`, in a batch if it is a small append.
-pub async fn forward(
+pub(crate) async fn forward(
     shared: &Arc<Shared>,
     node: NodeId,
     head: &request::Parts,
@@ -131,13 +131,13 @@ impl Added {
 }
 
 /// HTTP/2 carries the host in the URI.
-pub fn requested_host(head: &request::Parts) -> Option<HeaderValue> {
+pub(crate) fn requested_host(head: &request::Parts) -> Option<HeaderValue> {
     let requested = head.uri.authority().and_then(|requested| HeaderValue::try_from(requested.as_str()).ok());
     requested.or_else(|| head.headers.get(header::HOST).cloned())
 }
 
 /// The client's headers, without those that concern only its connection.
-pub fn passed_on(head: &request::Parts) -> impl Iterator<Item = (&HeaderName, &HeaderValue)> {
+pub(crate) fn passed_on(head: &request::Parts) -> impl Iterator<Item = (&HeaderName, &HeaderValue)> {
     let names_others = head.headers.contains_key(header::CONNECTION);
     head.headers.iter().filter(move |(name, _)| match name.as_str() {
         "connection" | "keep-alive" | "proxy-connection" | "te" | "trailer" | "transfer-encoding"

@@ -12,7 +12,7 @@ use std::net::IpAddr;
 
 /// A request and its origin.
 #[derive(Clone, Copy)]
-pub struct PolicyInput<'a> {
+pub(crate) struct PolicyInput<'a> {
     pub shared: &'a Shared,
     pub sender: Sender,
     /// `None` for a request from a peer.

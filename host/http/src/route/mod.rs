@@ -15,11 +15,12 @@ mod reserve;
 mod step;
 mod validate;
 
-pub use client_address::CLIENT;
-pub use forward::{forward, passed_on, requested_host};
-pub use input::PolicyInput;
-pub use resend::{Resends, Setback};
-pub use validate::owner_of;
+pub(crate) use client_address::CLIENT;
+pub(crate) use forward::forward;
+pub(crate) use forward::{passed_on, requested_host};
+pub(crate) use input::PolicyInput;
+pub(crate) use resend::{Resends, Setback};
+pub(crate) use validate::owner_of;
 
 use crate::body::Body;
 use crate::error::{Problem, RETRY_AFTER};
@@ -46,7 +47,7 @@ const FAILOVER_WAIT: Duration = Duration::from_secs(3);
 const FAILOVER_POLL: Duration = Duration::from_millis(100);
 
 /// One request being routed.
-pub struct Router<'a> {
+pub(crate) struct Router<'a> {
     pub shared: &'a Arc<Shared>,
     pub input: PolicyInput<'a>,
     pub head: &'a request::Parts,
@@ -73,7 +74,7 @@ enum Repeat {
 
 impl Router<'_> {
     /// Routes the request until it has a response for its sender.
-    pub async fn run(&mut self) -> Result<Response<Body>, Problem> {
+    pub(crate) async fn run(&mut self) -> Result<Response<Body>, Problem> {
         loop {
             // In a block, or this future would keep room for the outcome while it waits.
             let repeat = {
@@ -245,7 +246,7 @@ impl Router<'_> {
 
 impl Shared {
     /// Waits briefly for a view after the one with this index.
-    pub async fn wait_for_view(&self, seen: u64) {
+    pub(crate) async fn wait_for_view(&self, seen: u64) {
         let mut views = self.log.views();
         self.env.timeout(FAILOVER_POLL, views.wait_for(|index| *index > seen)).await;
     }

@@ -7,7 +7,7 @@ use headwater_node_protocol::headers::names;
 use http::{HeaderValue, Response, StatusCode, header};
 
 /// The redirect to `owner`, reached at `address`; `None` when the two do not make a header value.
-pub fn redirect(
+pub(crate) fn redirect(
     owner: NodeId,
     address: &str,
     target: &str,
@@ -24,7 +24,7 @@ pub fn redirect(
 
 /// Adds headers naming the owner and the policy that placed or routed the request. Errors and responses that
 /// already have them are left unchanged.
-pub fn explain(response: &mut Response<Body>, owner: NodeId, policy: Option<Digest>) {
+pub(crate) fn explain(response: &mut Response<Body>, owner: NodeId, policy: Option<Digest>) {
     if response.status().as_u16() < 400 {
         let headers = response.headers_mut();
         headers.entry(names::OWNER).or_insert_with(|| owner.0.into());

@@ -26,7 +26,7 @@ type Outcome = Result<Response<Body>, Problem>;
 
 /// Why an attempt failed, if another one may succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Setback {
+pub(crate) enum Setback {
     /// The request did not reach the owner, and had no effect.
     NotApplied,
     /// The owner failed, and the request may have taken effect.
@@ -45,7 +45,7 @@ impl Setback {
     }
 
     /// Adds the setback to a response for a forwarding node.
-    pub fn announce(self, headers: &mut HeaderMap) {
+    pub(crate) fn announce(self, headers: &mut HeaderMap) {
         headers.insert(SETBACK, HeaderValue::from_static(self.as_str()));
     }
 
@@ -64,7 +64,7 @@ impl Setback {
 
 /// What has happened to the earlier attempts of one request.
 #[derive(Debug)]
-pub struct Resends {
+pub(crate) struct Resends {
     /// Whether it is safe for the request to take effect twice.
     is_repeatable: bool,
     /// This node has delayed the request, and so probably also those that its producer sent before it.
@@ -74,22 +74,22 @@ pub struct Resends {
 }
 
 impl Resends {
-    pub fn new(is_repeatable: bool) -> Resends {
+    pub(crate) fn new(is_repeatable: bool) -> Resends {
         Resends { is_repeatable, was_delayed: false, may_have_applied: false, early: 0 }
     }
 
     /// Records that the request has waited for a change of owner.
-    pub fn delayed(&mut self) {
+    pub(crate) fn delayed(&mut self) {
         self.was_delayed = true;
     }
 
     /// Whether an earlier attempt may have taken effect without the client's knowledge.
-    pub fn may_have_applied(&self) -> bool {
+    pub(crate) fn may_have_applied(&self) -> bool {
         self.may_have_applied
     }
 
     /// Whether to route the request again after this outcome.
-    pub fn should_resend(
+    pub(crate) fn should_resend(
         &mut self,
         shared: &Shared,
         sender: Sender,
@@ -123,7 +123,7 @@ impl Resends {
     }
 
     /// Turns the outcome of the last attempt into that of the request.
-    pub fn conclude(&self, head: &request::Parts, exchange: &Exchange, outcome: Outcome) -> Outcome {
+    pub(crate) fn conclude(&self, head: &request::Parts, exchange: &Exchange, outcome: Outcome) -> Outcome {
         if !self.may_have_applied || head.method != Method::POST {
             return outcome;
         }

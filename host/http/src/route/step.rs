@@ -10,7 +10,7 @@ const RETRY_STEP: Duration = Duration::from_millis(20);
 
 /// What one metadata view says about a request.
 #[derive(Clone, Copy, Debug)]
-pub struct Facts {
+pub(crate) struct Facts {
     pub sender: Sender,
     pub operation: Operation,
     /// The validated decision of the policy.
@@ -27,7 +27,7 @@ pub struct Facts {
 
 /// The next action for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub(crate) enum Step {
     /// Run the handler on this node.
     Serve,
     /// Redirect or forward.
@@ -40,7 +40,7 @@ pub enum Step {
 
 /// The action after a handler found that the stream has moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Retry {
+pub(crate) enum Retry {
     /// Route again at once. Even a timer of zero would wait for the next millisecond.
     Now,
     /// Route again after this delay.
@@ -51,13 +51,13 @@ pub enum Retry {
 
 /// What has been tried for one request.
 #[derive(Debug, Default)]
-pub struct Attempts {
+pub(crate) struct Attempts {
     moves: u32,
     ran_barrier: bool,
 }
 
 impl Attempts {
-    pub fn next_step(&mut self, facts: Facts) -> Step {
+    pub(crate) fn next_step(&mut self, facts: Facts) -> Step {
         let (Decision::Redirect(node) | Decision::Forward(node)) = facts.decision else { return Step::Serve };
 
         // A forwarded request cannot be forwarded again, so the first node places the stream.
@@ -84,7 +84,7 @@ impl Attempts {
         Step::Send(node)
     }
 
-    pub fn moved(&mut self, here: NodeId, owner: NodeId) -> Retry {
+    pub(crate) fn moved(&mut self, here: NodeId, owner: NodeId) -> Retry {
         let earlier = self.moves;
         self.moves += 1;
         match earlier {

@@ -11,7 +11,7 @@ use headwater_node_stream::is_renewed_by_reads;
 
 /// A routing decision and its origin.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Route {
+pub(crate) struct Route {
     /// What to do with the request.
     pub action: Action,
     /// The state of the stream that it was made for.
@@ -25,7 +25,7 @@ pub struct Route {
 }
 
 /// Converts ownership to the policy's type.
-pub fn ownership(effective: Effective) -> Ownership {
+pub(crate) fn ownership(effective: Effective) -> Ownership {
     match effective {
         Effective::Unregistered => Ownership::Unregistered,
         Effective::Unplaced => Ownership::Unplaced,
@@ -37,7 +37,11 @@ pub fn ownership(effective: Effective) -> Ownership {
 }
 
 /// Routes a request. `decide` calls the policy on behalf of a node.
-pub fn route(here: NodeId, ownership: Ownership, decide: impl Fn(Memory, NodeId) -> RouteOutcome) -> Route {
+pub(crate) fn route(
+    here: NodeId,
+    ownership: Ownership,
+    decide: impl Fn(Memory, NodeId) -> RouteOutcome,
+) -> Route {
     let mut outcome = decide(Memory::Kept, here);
     if let (Some(node), None) = (outcome.action.node(), owner(ownership)) {
         if outcome.used_request {
@@ -62,7 +66,7 @@ pub fn route(here: NodeId, ownership: Ownership, decide: impl Fn(Memory, NodeId)
 }
 
 /// The one node that can serve the stream now, if there is just one.
-pub fn owner(ownership: Ownership) -> Option<NodeId> {
+pub(crate) fn owner(ownership: Ownership) -> Option<NodeId> {
     match ownership {
         Ownership::Unregistered | Ownership::Unplaced | Ownership::Closed(_) => None,
         Ownership::Placed(node) | Ownership::Opened(node) => Some(node),
@@ -71,12 +75,12 @@ pub fn owner(ownership: Ownership) -> Option<NodeId> {
 }
 
 /// The [`owner`] of a stream in a view.
-pub fn owner_of(view: &View, stream: StreamId) -> Option<NodeId> {
+pub(crate) fn owner_of(view: &View, stream: StreamId) -> Option<NodeId> {
     owner(ownership(view.effective(view.stream(stream)?)))
 }
 
 /// Whether an operation needs an owner, so that a stream that has none is placed first.
-pub fn needs_owner(operation: Operation, stream: &Stream) -> bool {
+pub(crate) fn needs_owner(operation: Operation, stream: &Stream) -> bool {
     match operation {
         _ if stream.damaged => false,
         Operation::Append => true,

@@ -18,7 +18,7 @@ const MAX_QUEUED: usize = 384 << 10;
 const FIRST_CHARGE: usize = 32 << 10;
 
 /// The memory of one streamed body.
-pub struct ForwardingMemory {
+pub(crate) struct ForwardingMemory {
     shared: Arc<Shared>,
     charge: Charge,
     /// The most that can pile up.
@@ -27,14 +27,14 @@ pub struct ForwardingMemory {
 }
 
 /// A body that fails if it outgrows its charge and there is no memory for more.
-pub struct Forwarded {
+pub(crate) struct Forwarded {
     incoming: Incoming,
     memory: ForwardingMemory,
 }
 
 impl ForwardingMemory {
     /// `length` is 0 if it is unknown. `window` is what the client may send while nothing is read.
-    pub fn reserve(
+    pub(crate) fn reserve(
         shared: &Arc<Shared>,
         length: usize,
         window: usize,
@@ -45,7 +45,7 @@ impl ForwardingMemory {
         Ok(ForwardingMemory { shared: shared.clone(), charge, most, sent: 0 })
     }
 
-    pub fn attach(self, incoming: Incoming) -> Forwarded {
+    pub(crate) fn attach(self, incoming: Incoming) -> Forwarded {
         Forwarded { incoming, memory: self }
     }
 

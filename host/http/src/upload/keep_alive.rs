@@ -13,13 +13,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 /// The time between renewals. It is below the margin of a close timer, so one that is skipped cannot end a stream early.
-pub const INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const INTERVAL: Duration = Duration::from_millis(200);
 /// How long a renewal may hold up its upload.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An authorized append.
 #[derive(Clone, Copy)]
-pub struct KeepAlive<'a> {
+pub(crate) struct KeepAlive<'a> {
     pub head: &'a request::Parts,
     /// For the policy on the stream's owner.
     pub client: Option<IpAddr>,
@@ -27,7 +27,7 @@ pub struct KeepAlive<'a> {
 
 impl KeepAlive<'_> {
     /// Restarts the stream's close timer and its TTL, if it has either. The append itself reports any problem.
-    pub async fn renew(self, shared: &Shared) {
+    pub(crate) async fn renew(self, shared: &Shared) {
         let (id, owner) = {
             let view = shared.log.view();
             let Some(stream) = view.stream_by_name(self.head.uri.path()) else { return };

@@ -8,7 +8,7 @@ mod forwarded;
 mod keep_alive;
 mod receive;
 
-pub use keep_alive::KeepAlive;
+pub(crate) use keep_alive::KeepAlive;
 
 use crate::access::Credential;
 use crate::body::{Body, BoxError};
@@ -39,7 +39,7 @@ use std::time::Duration;
 
 /// Why a request body could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum UploadError {
+pub(crate) enum UploadError {
     /// Over the limit.
     #[error("request body is larger than {limit} bytes")]
     TooLarge {
@@ -74,7 +74,7 @@ impl From<UploadError> for Problem {
 }
 
 /// A request body, and how far it has been read.
-pub struct Upload {
+pub(crate) struct Upload {
     state: State,
     /// No data is in flight: the client is waiting for `100 Continue` or has stalled.
     held_back: bool,
@@ -87,7 +87,7 @@ pub struct Upload {
 }
 
 /// Where a request body comes from.
-pub enum Source {
+pub(crate) enum Source {
     /// The connection.
     Wire(Incoming),
     /// The channel on which a peer forwards appends.
@@ -110,7 +110,7 @@ enum State {
 }
 
 impl Upload {
-    pub fn new(head: &request::Parts, present: Present, source: Source, sender: Sender) -> Upload {
+    pub(crate) fn new(head: &request::Parts, present: Present, source: Source, sender: Sender) -> Upload {
         let held_back =
             present.expect && head.headers.get(header::EXPECT).is_some_and(|expect| !expect.is_empty());
         let http2 = head.version == Version::HTTP_2;
@@ -127,12 +127,12 @@ impl Upload {
     }
 
     /// Gives up an HTTP/2 body at once, because draining it would keep the request in memory.
-    pub fn abandon(&mut self) {
+    pub(crate) fn abandon(&mut self) {
         self.held_back |= self.http2;
     }
 
     /// Whether the body is known to be empty without reading it.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         match &self.state {
             State::Wire(incoming) => incoming.is_end_stream(),
             State::Received(bytes) | State::Memory(bytes, _) => bytes.is_empty(),
@@ -142,12 +142,12 @@ impl Upload {
     }
 
     /// Whether the whole body is still available for another attempt.
-    pub fn is_repeatable(&self) -> bool {
+    pub(crate) fn is_repeatable(&self) -> bool {
         !matches!(self.state, State::Streamed)
     }
 
     /// The length of an unread or buffered body, or 0 if it is unknown or above the limit.
-    pub fn announced_length(&self) -> u64 {
+    pub(crate) fn announced_length(&self) -> u64 {
         match &self.state {
             State::Wire(incoming) => {
                 incoming.size_hint().exact().filter(|it| *it <= MAX_BODY as u64).unwrap_or(0)
@@ -158,12 +158,12 @@ impl Upload {
     }
 
     /// Whether the client waits for `100 Continue`.
-    pub fn is_held_back(&self) -> bool {
+    pub(crate) fn is_held_back(&self) -> bool {
         self.held_back
     }
 
     /// Drops a buffered body.
-    pub fn discard(&mut self) {
+    pub(crate) fn discard(&mut self) {
         self.state = State::Gone;
     }
 }
@@ -171,7 +171,7 @@ impl Upload {
 /// Receiving a body takes the node's memory, counts against the credential and extends the deadline.
 impl Exchange {
     /// Charges for what may arrive while the request is routed. Returns false if there is no memory for it.
-    pub fn reserve_window(&mut self) -> bool {
+    pub(crate) fn reserve_window(&mut self) -> bool {
         if self.upload.window == 0 {
             return true;
         }
@@ -191,12 +191,12 @@ impl Exchange {
     }
 
     /// Buffers the whole body. Later calls return the same bytes.
-    pub fn read_body(&mut self) -> impl Future<Output = Result<Bytes, UploadError>> {
+    pub(crate) fn read_body(&mut self) -> impl Future<Output = Result<Bytes, UploadError>> {
         self.read_and_count(None)
     }
 
     /// Like [`Exchange::read_body`], and renews the append's stream while the body keeps arriving.
-    pub fn read_append(
+    pub(crate) fn read_append(
         &mut self,
         keep_alive: KeepAlive<'_>,
     ) -> impl Future<Output = Result<Bytes, UploadError>> {
@@ -213,7 +213,7 @@ impl Exchange {
     }
 
     /// Whether the body is known to have at most `limit` bytes, and can be buffered without waiting for memory.
-    pub fn body_fits(&self, limit: usize) -> bool {
+    pub(crate) fn body_fits(&self, limit: usize) -> bool {
         match &self.upload.state {
             State::Wire(incoming) => {
                 let mut limit = limit.min((self.shared.capacity.uploads.available() / 2).max(UNRESERVED));
@@ -230,7 +230,7 @@ impl Exchange {
     }
 
     /// Like [`Exchange::read_body`], for a body that its owner will count.
-    pub fn buffer_body(
+    pub(crate) fn buffer_body(
         &mut self,
         keep_alive: Option<KeepAlive<'_>>,
     ) -> impl Future<Output = Result<Bytes, UploadError>> {
@@ -238,7 +238,10 @@ impl Exchange {
     }
 
     /// Like [`Exchange::buffer_body`], with a lower limit.
-    pub fn buffer_body_at_most(&mut self, limit: usize) -> impl Future<Output = Result<Bytes, UploadError>> {
+    pub(crate) fn buffer_body_at_most(
+        &mut self,
+        limit: usize,
+    ) -> impl Future<Output = Result<Bytes, UploadError>> {
         self.receive(limit, None)
     }
 
@@ -291,7 +294,10 @@ impl Exchange {
     }
 
     /// Reserves `bytes` for what is parsed from a buffered body.
-    pub fn reserve_parsed(&self, bytes: usize) -> impl Future<Output = Result<Reservation, UploadError>> {
+    pub(crate) fn reserve_parsed(
+        &self,
+        bytes: usize,
+    ) -> impl Future<Output = Result<Reservation, UploadError>> {
         // A small body may take from the reserve, but must not wait there for more than the reserve has.
         let reservation =
             self.shared.capacity.uploads.try_reserve(bytes, self.upload.announced_length() as usize);
@@ -318,7 +324,7 @@ impl Exchange {
 
     /// Drains an unread HTTP/2 body before the response is sent. An early response is legal, but some clients
     /// then hang or report an error.
-    pub async fn drain_body(&mut self) {
+    pub(crate) async fn drain_body(&mut self) {
         if !self.upload.http2 || self.upload.held_back {
             return;
         }
@@ -329,7 +335,7 @@ impl Exchange {
     }
 
     /// Gives up the body, and drains what is still unread while the response is sent on `connection`.
-    pub fn drain_in_background(&mut self, connection: Option<&Arc<ClientConnection>>) {
+    pub(crate) fn drain_in_background(&mut self, connection: Option<&Arc<ClientConnection>>) {
         if let State::Received(bytes) = &self.upload.state {
             charge(&self.shared, self.credential.as_ref(), bytes.len());
         }
@@ -350,7 +356,7 @@ impl Exchange {
     ///
     /// Reading it sends `100 Continue`. If it exceeds this node's limit, the owner probably rejects it too, and gets
     /// a moment to do so. An owner with more memory still receives it.
-    pub fn forward_body(&mut self) -> Result<(UnsyncBoxBody<Bytes, BoxError>, bool), UploadError> {
+    pub(crate) fn forward_body(&mut self) -> Result<(UnsyncBoxBody<Bytes, BoxError>, bool), UploadError> {
         self.check_length(MAX_BODY)?;
         if !self.upload.held_back || self.check_length(self.shared.settings.memory.max_body()).is_ok() {
             return Ok((self.take_body()?, false));

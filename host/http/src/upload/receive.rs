@@ -18,14 +18,14 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// This much of a body is a part of its request's own memory, so that stalled uploads cannot keep out a small one.
-pub const UNRESERVED: usize = 4 << 10;
+pub(crate) const UNRESERVED: usize = 4 << 10;
 /// The first reservation. Each later one at least doubles the total.
-pub const FIRST_RESERVATION: usize = 64 << 10;
+pub(crate) const FIRST_RESERVATION: usize = 64 << 10;
 /// How long a request waits for upload memory before it gets 503.
 const RESERVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Receives the body of one request.
-pub struct Receiver<'a> {
+pub(crate) struct Receiver<'a> {
     pub shared: &'a Shared,
     pub credential: Option<&'a Credential>,
     pub deadline: Duration,
@@ -36,7 +36,7 @@ pub struct Receiver<'a> {
 }
 
 /// A complete body.
-pub struct Received {
+pub(crate) struct Received {
     pub bytes: Bytes,
     pub reservation: Option<Reservation>,
     /// The time spent waiting for the client.
@@ -66,7 +66,11 @@ struct RateCheck {
 }
 
 impl Receiver<'_> {
-    pub async fn read_whole(&self, incoming: &mut Incoming, limit: usize) -> Result<Received, UploadError> {
+    pub(crate) async fn read_whole(
+        &self,
+        incoming: &mut Incoming,
+        limit: usize,
+    ) -> Result<Received, UploadError> {
         let hint = incoming.size_hint();
         let declared = usize::try_from(hint.lower()).unwrap_or(usize::MAX);
         let most = hint
@@ -143,7 +147,7 @@ impl Receiver<'_> {
     }
 
     /// Reserves `bytes` for a body of `length`.
-    pub async fn reserve(&self, bytes: usize, length: usize) -> Result<Reservation, UploadError> {
+    pub(crate) async fn reserve(&self, bytes: usize, length: usize) -> Result<Reservation, UploadError> {
         let Shared { capacity, env, .. } = self.shared;
         if let Some(reservation) = capacity.uploads.try_reserve(bytes, length) {
             return Ok(reservation);
@@ -250,7 +254,7 @@ fn fitted(bytes: BytesMut) -> Bytes {
     }
 }
 
-pub fn busy(shared: &Shared) -> UploadError {
+pub(crate) fn busy(shared: &Shared) -> UploadError {
     count(&shared.counters.refused_uploads);
     UploadError::Busy
 }

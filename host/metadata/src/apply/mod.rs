@@ -20,13 +20,13 @@ mod nodes;
 mod ownership;
 mod pins;
 mod place;
-mod policies;
+pub(crate) mod policies;
 mod quotas;
 mod recover;
 mod removal;
 mod sessions;
 mod streams;
-mod subscriptions;
+pub(crate) mod subscriptions;
 mod transfer;
 mod trim;
 mod upgrade;
@@ -44,11 +44,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use lineages::WalEnds;
-pub use policies::{MAX_COMPONENT, MAX_COMPONENTS, MAX_POLICIES};
+pub use policies::{MAX_COMPONENTS, MAX_POLICIES};
 pub use streams::{MAX_CONTENT_TYPE, MAX_NAME};
 #[cfg(test)]
 pub(crate) use subscriptions::MAX_OVERLAPPING_PATTERNS;
-pub use subscriptions::{MAX_FOLLOWED, MAX_PATHS};
 
 /// A command's result, convertible to an [`Outcome`].
 type CommandResult = Result<Done, Rejection>;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Largest component, in bytes.
-pub const MAX_COMPONENT: usize = 8 << 20;
+pub(crate) const MAX_COMPONENT: usize = 8 << 20;
 /// Maximum total size of all components, in bytes. Every snapshot contains them.
 pub const MAX_COMPONENTS: usize = 2 * MAX_COMPONENT;
 /// Maximum number of stored policies.

@@ -20,10 +20,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Maximum number of paths that a subscription follows by name.
-pub const MAX_PATHS: usize = 1_000;
+pub(crate) const MAX_PATHS: usize = 1_000;
 /// Before cluster version 18, the maximum number of existing streams that a new subscription's pattern may match.
 /// Following more at once would delay all other commands.
-pub const MAX_FOLLOWED: usize = 100_000;
+pub(crate) const MAX_FOLLOWED: usize = 100_000;
 /// Maximum streams under a new pattern's literal prefix, for the same reason.
 const MAX_SCANNED: usize = 1_000_000;
 /// Maximum patterns that may match one stream, since each commit notifies all of them.

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// Events kept per stream.
-pub const MAX_EVENTS: usize = 5;
+pub(crate) const MAX_EVENTS: usize = 5;
 /// Streams whose events are kept.
-pub const MAX_HISTORIES: usize = 10_000;
+pub(crate) const MAX_HISTORIES: usize = 10_000;
 
 /// A placement, transfer or refusal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

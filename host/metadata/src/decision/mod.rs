@@ -4,9 +4,9 @@ mod context;
 mod evaluate;
 mod groups;
 mod harm;
-mod history;
+pub(crate) mod history;
 mod preview;
-mod settings;
+pub(crate) mod settings;
 
 pub use context::{
     Context, Group, GroupRequest, Inputs, NodeContext, PlacementCause, Rates, Traffic, group_prefix,
@@ -14,10 +14,10 @@ pub use context::{
 pub use groups::MAX_SEARCHED;
 pub(crate) use groups::{Groups, Member};
 pub use harm::Harm;
+pub use history::Event;
 pub(crate) use history::History;
-pub use history::{Event, MAX_EVENTS, MAX_HISTORIES};
 pub(crate) use settings::Deployment;
-pub use settings::{Config, MAX_CONFIG, MAX_ROLLBACKS, OnFailure, Probation, Settings};
+pub use settings::{Config, MAX_CONFIG, OnFailure, Probation, Settings};
 
 use crate::extension::extension;
 use crate::model::{Digest, NodeId};

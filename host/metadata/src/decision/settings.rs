@@ -13,7 +13,7 @@ use std::time::Duration;
 /// Size limit of a configuration, in bytes.
 pub const MAX_CONFIG: usize = 64 << 10;
 /// Depth of the rollback stack.
-pub const MAX_ROLLBACKS: usize = crate::MAX_POLICIES;
+pub(crate) const MAX_ROLLBACKS: usize = crate::MAX_POLICIES;
 
 /// A policy's configuration. Cheap to clone and compare.
 #[derive(Clone, Debug, Eq, Serialize, Deserialize)]

@@ -290,7 +290,7 @@ fn decode(base: &Arc<dyn Base>, id: StreamId, bytes: &[u8]) -> Stream {
 }
 
 impl State {
-    /// Keeps a value for as long as the cache, so that a released method can return a reference to it.
+    /// Keeps a value for as long as the cache, so that a query can return a reference to it.
     pub(crate) fn park<T: Send + Sync + 'static>(&self, value: T, bytes: usize) -> &T {
         let cache = &self.streams.cache;
         cache.bytes.fetch_add(size_of::<T>() + bytes, Relaxed);

@@ -89,7 +89,7 @@ impl State {
     }
 
     /// Approximate size of all subscriptions in bytes. From cluster version 18, a cursor counts as part of its stream.
-    pub fn subscription_bytes(&self) -> u64 {
+    pub(crate) fn subscription_bytes(&self) -> u64 {
         let Following { bytes, cursors, .. } = self.derived.following;
         if self.version >= V18 { bytes } else { bytes + cursors * PER_CURSOR }
     }
@@ -197,13 +197,6 @@ impl State {
     /// Streams with committed content that the subscription has not acknowledged.
     pub fn unread(&self, id: SubscriptionId) -> impl Iterator<Item = &Arc<Stream>> {
         self.unread_from(id, StreamId(0)).filter_map(|id| self.stream(id))
-    }
-
-    /// Like `unread`, but returns only ids. It loads all of them at once.
-    pub fn unread_ids(&self, id: SubscriptionId) -> impl Iterator<Item = &StreamId> + Clone {
-        let ids = Vec::from_iter(self.unread_from(id, StreamId(0)));
-        let bytes = size_of_val(&ids[..]);
-        self.park(ids, bytes).iter()
     }
 
     /// The ids of the unread streams, from `first` on.

@@ -1,7 +1,7 @@
 //! Subscriptions: their types, commands, indexes and path matching. The rules are in `apply/subscriptions.rs`.
 
-pub mod command;
-pub mod follow;
+pub(crate) mod command;
+pub(crate) mod follow;
 pub mod glob;
 mod matching;
-pub mod model;
+pub(crate) mod model;

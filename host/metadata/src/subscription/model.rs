@@ -149,12 +149,7 @@ pub struct Wake {
 impl Wake {
     /// Whether a followed stream with this name may have been deleted or unlinked since the wake was issued.
     /// `now` is the stream that currently has the name.
-    pub fn has_outlived(&self, interest: &Interest, name: &str, now: Option<&Stream>) -> bool {
-        self.has_outlived_name(interest.follows(name), now)
-    }
-
-    /// Like [`Wake::has_outlived`], given whether the name is followed.
-    pub fn has_outlived_name(&self, is_followed: bool, now: Option<&Stream>) -> bool {
+    pub fn has_outlived(&self, is_followed: bool, now: Option<&Stream>) -> bool {
         match now {
             Some(stream) if is_followed => stream.id >= self.newer,
             Some(stream) => self.unlinked.contains(&stream.id),

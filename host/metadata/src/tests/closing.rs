@@ -1,6 +1,7 @@
 //! Close timers, close reasons and descending listings.
 
 use super::*;
+use crate::closing::CommitExtension;
 use crate::version::{V19, V20, to_protocol};
 
 const ME: Session = Session { node: NodeId(1), epoch: Epoch(100) };

@@ -1,6 +1,8 @@
 //! Settings, refusals, rechecks, carried decisions and history.
 
 use super::*;
+use crate::decision::history::{MAX_EVENTS, MAX_HISTORIES};
+use crate::decision::settings::MAX_ROLLBACKS;
 use crate::decision::*;
 
 const ONE: Session = Session { node: NodeId(1), epoch: Epoch(100) };

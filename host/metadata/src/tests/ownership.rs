@@ -1,6 +1,7 @@
 //! Placing, opening and closing streams: at most one owner, and the ownership that routing sees.
 
 use super::*;
+use crate::view::Assigned;
 
 #[test]
 fn place_chooses_lowest_ratio_once() {

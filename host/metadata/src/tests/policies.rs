@@ -1,6 +1,7 @@
 //! Policy commands, and the calls that placement makes to a policy.
 
 use super::*;
+use crate::apply::policies::MAX_COMPONENT;
 use bytes::Bytes;
 
 pub(super) fn put(name: &str, component: &[u8]) -> Command {

@@ -44,7 +44,7 @@ fn an_own_quota_replaces_that_for_each_segment_and_enclosing_ones_apply() {
         assert_eq!(refusal(&mut cluster, create(name)), (prefix.into(), Resource::Streams, 1, 1));
     }
     redundant(cluster.propose(ONE, Command::CreateStream(create("/t/a/1"))));
-    let limited = cluster.state.limited_prefixes().map(|(prefix, quota)| (prefix, quota.streams));
+    let limited = cluster.state.limited_prefixes_from("", "").map(|it| (it.prefix, it.quota.streams));
     assert_eq!(Vec::from_iter(limited), [("/t/a", Some(1)), ("/t/ab", Some(1)), ("/t/big", Some(9))]);
 }
 

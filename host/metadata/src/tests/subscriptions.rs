@@ -6,6 +6,7 @@ mod changes;
 
 use super::*;
 use crate::apply::MAX_OVERLAPPING_PATTERNS;
+use crate::apply::subscriptions::MAX_FOLLOWED;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -550,6 +551,6 @@ fn from_version_18_a_pattern_may_match_any_number_of_streams() {
         assert_eq!(subscription.cursors.len(), 2);
         let acked = [idle, busy, ahead].map(|stream| subscription.acked(state.stream(stream).unwrap()).0);
         assert_eq!(acked, [5, 5, 8]);
-        assert_eq!(Vec::from_iter(state.unread_ids(id)), [&busy]);
+        assert_eq!(Vec::from_iter(state.unread(id).map(|stream| stream.id)), [busy]);
     }
 }

@@ -43,7 +43,7 @@ fn trim_drops_whole_runs_monotonically() {
     redundant(trim(&mut cluster, two, id, 25));
     redundant(trim(&mut cluster, one, id, 3));
     applied(trim(&mut cluster, one, id, 100));
-    assert_eq!(kept(&cluster, id), []);
+    assert!(kept(&cluster, id).is_empty());
     applied(cluster.commit_one(one, id, 1, run(one, 99, 100, 101)));
     assert_eq!((cluster.stream(id).start, cluster.stream(id).end), (Position(100), Position(101)));
 }
@@ -89,7 +89,7 @@ fn deleted_source_keeps_only_inherited_ranges() {
     applied(cluster.delete(one, longer, 0));
     assert_eq!(kept(&cluster, id), [0, 10]);
     applied(trim(&mut cluster, one, short, 15));
-    assert_eq!(kept(&cluster, id), []);
+    assert!(kept(&cluster, id).is_empty());
     applied(cluster.delete(one, short, 0));
     assert!(cluster.state.stream(id).is_none());
 }

@@ -80,7 +80,7 @@ impl RequestSource for Masked<'_> {
 /// An owned copy of what a policy sees of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct RequestData {
+pub(crate) struct RequestData {
     /// The stream name.
     pub path: String,
     /// The requested host without its port.

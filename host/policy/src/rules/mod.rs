@@ -12,7 +12,7 @@ mod tests;
 
 pub use coverage::{RouteCoverage, UnreachedRule, unreached_rules};
 pub use hidden::hidden_routes;
-pub use mistakes::{Mistakes, check};
+pub use mistakes::check;
 pub(crate) use scope::depends_on_address;
 pub use scope::{RouteScope, network_edges, path_matches, route_scopes};
 

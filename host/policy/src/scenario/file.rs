@@ -130,7 +130,7 @@ impl Suite {
 
 impl PlaceCase {
     /// Returns `None` for an unknown trigger.
-    pub fn trigger(&self) -> Option<Trigger> {
+    pub(crate) fn trigger(&self) -> Option<Trigger> {
         let Some(name) = &self.trigger else { return Some(Trigger::FirstUse) };
         TRIGGERS.iter().find(|(known, _)| known == name).map(|(_, trigger)| *trigger)
     }

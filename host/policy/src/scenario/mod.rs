@@ -46,7 +46,7 @@ use serde::Deserialize;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[allow(missing_docs)]
-pub enum OperationSpec {
+pub(crate) enum OperationSpec {
     Create,
     Append,
     Read,
@@ -59,7 +59,7 @@ pub enum OperationSpec {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[allow(missing_docs)]
-pub enum OwnershipSpec {
+pub(crate) enum OwnershipSpec {
     Unregistered,
     Unplaced,
     Placed(u64),

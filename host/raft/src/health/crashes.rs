@@ -25,7 +25,7 @@ struct Process {
 
 impl Crashes {
     /// `was_stopped` says whether a session's process has announced a stop that the metadata does not show.
-    pub fn observe(&mut self, view: &View, now: Duration, was_stopped: impl Fn(Session) -> bool) {
+    pub(crate) fn observe(&mut self, view: &View, now: Duration, was_stopped: impl Fn(Session) -> bool) {
         // The longest delay of a supervisor, such as the kubelet's five minutes, must fit.
         self.processes.retain(|_, process| now < process.last_seen + STABLE_UPTIME * 2);
         for live in view.sessions() {
@@ -56,7 +56,7 @@ impl Crashes {
     }
 
     /// The evidence against a node that has just restarted after one crash too many.
-    pub fn evidence(&self, node: NodeId, now: Duration) -> Option<Evidence> {
+    pub(crate) fn evidence(&self, node: NodeId, now: Duration) -> Option<Evidence> {
         let process = self.processes.get(&node)?;
         let uptime_ms = u64::try_from(process.predecessor_uptime.as_millis()).unwrap_or(u64::MAX);
         let is_new = now < process.first_seen + NEW_PROCESS;

@@ -37,7 +37,7 @@ pub(super) struct DiskWatch {
 }
 
 impl DiskWatch {
-    pub fn step(&mut self, core: &Core) {
+    pub(crate) fn step(&mut self, core: &Core) {
         let is_stalled = in_flight(core) >= REPORTED_STALL;
         if is_stalled && !self.has_warned {
             tracing::warn!("a write to the data directory is stalled; check the disk of --data");

@@ -25,7 +25,7 @@ pub(super) struct Election {
 }
 
 impl Election {
-    pub fn step(&mut self, core: &Arc<Core>) {
+    pub(crate) fn step(&mut self, core: &Arc<Core>) {
         if !core.health.has_failures.load(Relaxed) {
             return;
         }

@@ -29,7 +29,7 @@ pub(super) struct NodeFacts {
 
 impl NodeFacts {
     /// How long it has completed no store write.
-    pub fn store_stall(&self) -> Duration {
+    pub(crate) fn store_stall(&self) -> Duration {
         self.report.as_ref().and_then(|report| report.store).unwrap_or_default().stalled
     }
 }
@@ -42,7 +42,7 @@ pub(super) struct Facts {
 
 impl Facts {
     /// The nodes whose links, store access or disk are at fault.
-    pub fn faults(&self) -> BTreeMap<Session, Evidence> {
+    pub(crate) fn faults(&self) -> BTreeMap<Session, Evidence> {
         let unreachable = self.nodes.keys().filter(|session| self.is_unreachable(**session));
         let mut faults: BTreeMap<_, _> =
             unreachable.map(|session| (*session, Evidence::Unreachable)).collect();
@@ -58,7 +58,7 @@ impl Facts {
         faults
     }
 
-    pub fn reports(&self) -> impl Iterator<Item = (Session, &Report)> {
+    pub(crate) fn reports(&self) -> impl Iterator<Item = (Session, &Report)> {
         self.nodes.iter().filter_map(|(session, node)| Some((*session, node.report.as_ref()?)))
     }
 
@@ -76,7 +76,7 @@ impl Facts {
     }
 
     /// Whether there is no point in waiting longer for an unreachable session.
-    pub fn is_gone(&self, session: Session) -> bool {
+    pub(crate) fn is_gone(&self, session: Session) -> bool {
         self.leader_outage(session).is_some_and(|outage| outage.lasted >= SILENCE)
             || self.outages(session).filter(|outage| outage.is_refused).count() > 1
     }

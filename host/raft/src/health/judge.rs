@@ -97,7 +97,7 @@ impl Leeway {
 
 impl Judge {
     /// With `sets_aside` off, only nodes that are entirely gone or cannot write are condemned.
-    pub fn step(&mut self, facts: &Facts, now: Duration, sets_aside: bool) -> Verdict {
+    pub(crate) fn step(&mut self, facts: &Facts, now: Duration, sets_aside: bool) -> Verdict {
         let faults = self.record(facts, now);
         let leeway = Leeway::of(facts, faults.len(), sets_aside);
         let mut verdict = Verdict::default();

@@ -60,7 +60,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub fn new(peer: Peer, max_round_trip: Duration, now: Duration) -> Link {
+    pub(crate) fn new(peer: Peer, max_round_trip: Duration, now: Duration) -> Link {
         Link {
             peer,
             max_round_trip,
@@ -77,13 +77,13 @@ impl Link {
     }
 
     /// Requests a probe ahead of schedule. A link that refuses is probed often enough.
-    pub fn hurry(&mut self) {
+    pub(crate) fn hurry(&mut self) {
         self.is_urgent |= self.refusals < REFUSALS;
     }
 
     /// Starts a probe if one is due, and returns its timeout. One is due every `interval`, and when the peer has
     /// sent nothing for `max_quiet`.
-    pub fn start_probe(
+    pub(crate) fn start_probe(
         &mut self,
         now: Duration,
         interval: Duration,
@@ -99,7 +99,7 @@ impl Link {
         Some(SILENCE + self.allowance())
     }
 
-    pub fn record_response(&mut self, round_trip: Duration, is_busy: bool) {
+    pub(crate) fn record_response(&mut self, round_trip: Duration, is_busy: bool) {
         (self.is_probing, self.waiting_since, self.refusals) = (false, None, 0);
         push(&mut self.recent, round_trip, RECENT_SAMPLES);
         if !is_busy {
@@ -107,19 +107,19 @@ impl Link {
         }
     }
 
-    pub fn record_failure(&mut self, elapsed: Duration) {
+    pub(crate) fn record_failure(&mut self, elapsed: Duration) {
         self.is_probing = false;
         self.refusals = if elapsed < OUTAGE { self.refusals.saturating_add(1) } else { 0 };
         self.hurry();
     }
 
     /// Restarts the wait for a response, which this process could not have received while it was paused.
-    pub fn forgive(&mut self, now: Duration) {
+    pub(crate) fn forgive(&mut self, now: Duration) {
         self.waiting_since = self.waiting_since.map(|_| now);
     }
 
     /// Keeps the peer's newest report, and returns the sessions whose outage is new or has changed.
-    pub fn receive(&mut self, report: Report, now: Duration) -> Vec<Session> {
+    pub(crate) fn receive(&mut self, report: Report, now: Duration) -> Vec<Session> {
         let last = self.report.as_ref();
         if last.is_some_and(|last| last.number > report.number) {
             return Vec::new();
@@ -133,11 +133,11 @@ impl Link {
     }
 
     /// The peer's last report, unless it is outdated.
-    pub fn report(&self, now: Duration) -> Option<&Report> {
+    pub(crate) fn report(&self, now: Duration) -> Option<&Report> {
         self.report.as_ref().filter(|_| now < self.last_report + REPORT_LIFETIME)
     }
 
-    pub fn outage(&self, now: Duration) -> Option<Outage> {
+    pub(crate) fn outage(&self, now: Duration) -> Option<Outage> {
         let lasted = (now - self.waiting_since?).saturating_sub(self.allowance());
         let is_refused = self.refusals >= REFUSALS;
         (is_refused || lasted >= OUTAGE).then_some(Outage { lasted, is_refused })
@@ -148,7 +148,7 @@ impl Link {
     }
 
     /// Whether the link is slow or lossy.
-    pub fn problem(&self) -> Option<LinkProblem> {
+    pub(crate) fn problem(&self) -> Option<LinkProblem> {
         let round_trip = median(self.quiet.range(self.quiet.len().checked_sub(RECENT_SAMPLES)?..))?;
         if round_trip > self.max_round_trip + RETRANSMISSION {
             return Some(LinkProblem::Slow { round_trip });

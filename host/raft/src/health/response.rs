@@ -30,7 +30,7 @@ pub(super) struct Response {
 }
 
 impl Response {
-    pub fn new(proposer: Proposer) -> Response {
+    pub(crate) fn new(proposer: Proposer) -> Response {
         Response {
             proposer,
             judge: Judge::default(),
@@ -40,7 +40,7 @@ impl Response {
         }
     }
 
-    pub fn step(&mut self, core: &Arc<Core>) {
+    pub(crate) fn step(&mut self, core: &Arc<Core>) {
         let now = core.health.state.lock().now;
         self.crashes.observe(&core.published.view(), now, |session| core.stop_notices.has_ended(session));
         let Some(leader) = core.leader_state() else {

@@ -27,7 +27,7 @@ pub(super) fn usable(bound: Duration) -> Duration {
 pub(super) struct Demand(VecDeque<Duration>);
 
 impl Demand {
-    pub fn record(&mut self, round_trip: Duration, confirmation_age: Duration) {
+    pub(crate) fn record(&mut self, round_trip: Duration, confirmation_age: Duration) {
         let needed = confirmation_age + round_trip * 2 + HEARTBEAT_INTERVAL;
         let bound = [SHORTEST, SHORTEST * 2].into_iter().find(|bound| usable(*bound) >= needed);
         self.0.push_front(bound.unwrap_or(LONGEST));

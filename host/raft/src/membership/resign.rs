@@ -43,7 +43,7 @@ pub(crate) struct StopNotice {
 pub(crate) struct StopNotices(Mutex<BTreeMap<u64, StopNotice>>);
 
 impl StopNotices {
-    pub fn record(&self, core: &Core, notice: StopNotice) {
+    pub(crate) fn record(&self, core: &Core, notice: StopNotice) {
         let members = core.members().all;
         let mut notices = self.0.lock();
         notices.retain(|member, _| members.contains(member));
@@ -57,7 +57,7 @@ impl StopNotices {
     }
 
     /// Whether the process of this session has sent a notice.
-    pub fn has_ended(&self, session: Session) -> bool {
+    pub(crate) fn has_ended(&self, session: Session) -> bool {
         self.0.lock().values().any(|notice| notice.session == Some(session))
     }
 }

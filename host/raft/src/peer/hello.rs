@@ -151,12 +151,12 @@ pub(crate) struct Round {
 impl Round {
     /// The reason, if every known peer rejected this member. One rejection is not enough: that address may
     /// now belong to another cluster while the real peers restart.
-    pub fn rejected_by_all(&self) -> Option<&String> {
+    pub(crate) fn rejected_by_all(&self) -> Option<&String> {
         self.rejected.as_ref().filter(|_| self.reached.is_empty() && self.missed.is_none())
     }
 
     /// Why this member has not joined yet; `None` if no peer is known.
-    pub fn last_error(&self, address: &str) -> Option<String> {
+    pub(crate) fn last_error(&self, address: &str) -> Option<String> {
         if self.last_error.is_some() {
             return self.last_error.clone();
         }

@@ -26,7 +26,7 @@ impl From<AppendResult<Config>> for AppendResponse {
 
 impl AppendResponse {
     /// Adds the log ids that the request implies. Returns `None` if this cannot be a response to it.
-    pub fn load(self, request: &AppendEntriesRequest<Config>) -> Option<AppendResult<Config>> {
+    pub(crate) fn load(self, request: &AppendEntriesRequest<Config>) -> Option<AppendResult<Config>> {
         Some(match self {
             AppendResponse::Success => Ok(request.last_log_id()),
             AppendResponse::PartialSuccess(accepted) => Ok(accepted),
@@ -56,7 +56,7 @@ impl From<raft::VoteRequest<Config>> for VoteRequest {
 
 impl VoteRequest {
     /// The request does not name the leader that it succeeds, so it applies to any leader of an earlier term.
-    pub fn load(self, own_vote: Vote) -> raft::VoteRequest<Config> {
+    pub(crate) fn load(self, own_vote: Vote) -> raft::VoteRequest<Config> {
         let ends_lease = self.is_transfer && own_vote.leader_id.term < self.vote.leader_id.term;
         raft::VoteRequest {
             vote: self.vote,

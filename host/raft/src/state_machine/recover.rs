@@ -16,7 +16,7 @@ use std::time::Duration;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Loads the archived state into an empty sink.
-pub type ArchiveLoader =
+pub(crate) type ArchiveLoader =
     Arc<dyn Fn(Arc<dyn Sink>) -> BoxFuture<'static, Result<State, FetchError>> + Send + Sync>;
 
 impl StateMachine {

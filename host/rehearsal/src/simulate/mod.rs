@@ -11,7 +11,7 @@ mod shipped_test;
 mod split;
 mod spread;
 
-pub use parse::{ParseError, parse_event, parse_nodes};
+pub use parse::{parse_event, parse_nodes};
 pub use replay::{recorded, replay};
 pub use split::{Grouping, Split};
 pub use spread::{Share, Spread};

@@ -21,15 +21,15 @@ pub(super) struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    pub fn new(policy: &'a Trial) -> Cluster<'a> {
+    pub(crate) fn new(policy: &'a Trial) -> Cluster<'a> {
         Cluster { state: State::default(), placement: TrialPlacement(policy), now: Duration::ZERO, moves: 0 }
     }
 
-    pub fn upgrade(&mut self) -> Result<(), Error> {
+    pub(crate) fn upgrade(&mut self) -> Result<(), Error> {
         self.apply(Entry::Upgrade(version::LATEST)).map(drop)
     }
 
-    pub fn join(&mut self, node: &Node) -> Result<(), Error> {
+    pub(crate) fn join(&mut self, node: &Node) -> Result<(), Error> {
         let id = NodeId(node.id);
         let labels = node.labels.clone();
         let info = NodeInfo {
@@ -53,7 +53,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Ends a node's session. Its streams are released, as after the recovery of its WAL.
-    pub fn leave(&mut self, node: NodeId) -> Result<(), Error> {
+    pub(crate) fn leave(&mut self, node: NodeId) -> Result<(), Error> {
         let Some(session) = self.state.session_of(node) else { return Ok(()) };
         for stream in Vec::from_iter(self.state.open_in(session)) {
             self.close(node, stream)?;
@@ -61,7 +61,7 @@ impl<'a> Cluster<'a> {
         self.apply(Entry::Silent(session)).map(drop)
     }
 
-    pub fn set_node(
+    pub(crate) fn set_node(
         &mut self,
         node: NodeId,
         slots: Option<u32>,
@@ -71,7 +71,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Proposes only a change, as nodes do.
-    pub fn report(&mut self, node: NodeId, load: Load) -> Result<(), Error> {
+    pub(crate) fn report(&mut self, node: NodeId, load: Load) -> Result<(), Error> {
         if self.state.reported(node).is_some_and(|it| it.load == load && it.placed_since == 0) {
             return Ok(());
         }
@@ -79,7 +79,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Activates the policy and turns on automatic rebalancing. The placement supplies the configuration.
-    pub fn activate(&mut self, component: &[u8], rebalance: AutoRebalance) -> Result<(), Error> {
+    pub(crate) fn activate(&mut self, component: &[u8], rebalance: AutoRebalance) -> Result<(), Error> {
         let about = self.placement.0.description();
         let name = about.name.as_str().into();
         let version = about.version.as_str().into();
@@ -95,7 +95,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Creates a stream, and opens it on `owner` if that node exists.
-    pub fn create(&mut self, name: &Arc<str>, owner: Option<NodeId>) -> Result<StreamId, Error> {
+    pub(crate) fn create(&mut self, name: &Arc<str>, owner: Option<NodeId>) -> Result<StreamId, Error> {
         let create = CreateStream {
             name: name.clone(),
             content_type: "application/json".into(),
@@ -119,7 +119,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Does what an append does for a stream without an owner. It may stay without one.
-    pub fn place(&mut self, stream: StreamId, proposer: NodeId) -> Result<(), Error> {
+    pub(crate) fn place(&mut self, stream: StreamId, proposer: NodeId) -> Result<(), Error> {
         let Some(unowned) = self.state.stream(stream).filter(|it| it.destination().is_none()) else {
             return Ok(());
         };
@@ -135,7 +135,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Completes a transfer at once.
-    pub fn transfer(&mut self, Step { transfer, command, .. }: Step) -> Result<(), Error> {
+    pub(crate) fn transfer(&mut self, Step { transfer, command, .. }: Step) -> Result<(), Error> {
         self.propose(transfer.source, command)?;
         self.close(transfer.source, transfer.stream)?;
         self.moves += 1;

@@ -9,13 +9,13 @@ use object_store::path::Path;
 use std::collections::BTreeSet;
 
 /// A listing of a destination. An omission only causes a redundant copy or leaves garbage.
-pub struct Inventory {
+pub(crate) struct Inventory {
     pub objects: BTreeSet<ObjectKey>,
     states: Vec<Path>,
 }
 
 impl Inventory {
-    pub async fn list(store: &Store) -> Result<Inventory> {
+    pub(crate) async fn list(store: &Store) -> Result<Inventory> {
         let mut listing = store.listing(layout::all_data(), None);
         let mut objects = BTreeSet::new();
         while let Some(page) = listing.next_page().await? {
@@ -25,7 +25,7 @@ impl Inventory {
     }
 
     /// Deletes the temporary files that killed runs left in a directory.
-    pub async fn delete_unfinished(&self, store: &Store) {
+    pub(crate) async fn delete_unfinished(&self, store: &Store) {
         for session in BTreeSet::from_iter(self.objects.iter().map(|key| key.session)) {
             collect::delete_unfinished(store, session).await;
         }
@@ -33,7 +33,7 @@ impl Inventory {
 
     /// Deletes the listed objects that neither `state` nor `entry` references. The caller must have
     /// written `entry` after the listing. Returns the number of data objects deleted.
-    pub async fn prune(self, store: &Pinned, state: &State, entry: &Entry) -> Result<u64> {
+    pub(crate) async fn prune(self, store: &Pinned, state: &State, entry: &Entry) -> Result<u64> {
         let current = entry.manifest.map(|manifest| layout::backup_state(manifest.run));
         let mut paths =
             Vec::from_iter(self.objects.into_iter().filter(|key| !state.refers_to(*key)).map(layout::data));

@@ -11,7 +11,7 @@ const VERSION: u32 = 1;
 /// What an entry records.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Event {
+pub(crate) enum Event {
     Started,
     Committed,
     /// A restore has taken over the store. Always the last entry.
@@ -20,7 +20,7 @@ pub enum Event {
 
 /// Describes a complete backup.
 #[derive(Clone, Copy, Serialize, Deserialize)]
-pub struct Manifest {
+pub(crate) struct Manifest {
     /// The number of the run's first entry, which names its metadata snapshot.
     pub run: u64,
     /// Log index of the snapshot.
@@ -30,7 +30,7 @@ pub struct Manifest {
 
 /// A journal entry. The last one fully describes the destination.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct Entry {
+pub(crate) struct Entry {
     pub version: u32,
     pub number: u64,
     pub event: Event,
@@ -43,17 +43,17 @@ pub struct Entry {
 }
 
 impl Entry {
-    pub fn first(cluster: String) -> Entry {
+    pub(crate) fn first(cluster: String) -> Entry {
         Entry { version: VERSION, number: 0, event: Event::Started, cluster, nonce: 0, manifest: None }
     }
 
-    pub fn next(&self, event: Event) -> Entry {
+    pub(crate) fn next(&self, event: Event) -> Entry {
         Entry { number: self.number + 1, event, ..self.clone() }
     }
 }
 
 /// Reads the last entry.
-pub async fn last(store: &Store) -> Result<Option<Entry>> {
+pub(crate) async fn last(store: &Store) -> Result<Option<Entry>> {
     #[derive(Deserialize)]
     struct Header {
         version: u32,
@@ -79,12 +79,12 @@ pub async fn last(store: &Store) -> Result<Option<Entry>> {
 }
 
 /// Writes an entry. Returns false if another writer has taken its number.
-pub async fn append(store: &Store, entry: &Entry) -> Result<bool> {
+pub(crate) async fn append(store: &Store, entry: &Entry) -> Result<bool> {
     let bytes = serde_json::to_vec_pretty(entry)?;
     Ok(store.create_object(&layout::backup_entry(entry.number), bytes.into()).await?.is_none())
 }
 
 /// Whether an entry is known to have a successor.
-pub async fn is_superseded(store: &Store, entry: &Entry) -> bool {
+pub(crate) async fn is_superseded(store: &Store, entry: &Entry) -> bool {
     matches!(store.poll_object(&layout::backup_entry(entry.number + 1)).await, Ok(Some(_)))
 }

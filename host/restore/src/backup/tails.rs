@@ -17,7 +17,7 @@ const CONCURRENCY: usize = 32;
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Uploads the tails of one backup.
-pub struct TailWriter<'a> {
+pub(crate) struct TailWriter<'a> {
     source: &'a Store,
     destination: &'a Store,
     keys: Keys,
@@ -30,7 +30,7 @@ pub struct TailWriter<'a> {
 }
 
 impl<'a> TailWriter<'a> {
-    pub fn new(source: &'a Store, destination: &'a Store) -> Self {
+    pub(crate) fn new(source: &'a Store, destination: &'a Store) -> Self {
         // A random session keeps these keys apart from those of nodes and of other runs.
         let entropy = &source.env().entropy;
         let keys = Keys::new(Session { node: NodeId(0), epoch: Epoch(entropy.u64()) }, entropy.u128());
@@ -45,7 +45,7 @@ impl<'a> TailWriter<'a> {
     }
 
     /// Uploads the tails of one WAL.
-    pub async fn write(&mut self, tails: Vec<WalTail>) -> Result<()> {
+    pub(crate) async fn write(&mut self, tails: Vec<WalTail>) -> Result<()> {
         let source = self.source;
         let now = u32::try_from(source.env().now_ms() / 1000).unwrap_or(u32::MAX);
         let tails = stream::iter(tails).map(|tail| async move {

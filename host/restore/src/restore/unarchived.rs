@@ -24,7 +24,7 @@ pub(super) struct Unarchived {
 
 impl Unarchived {
     /// Adds a group of a live session's WAL. Returns false if the group may have lost a recent segment.
-    pub fn push(&mut self, session: Session, group: &Replayed) -> bool {
+    pub(crate) fn push(&mut self, session: Session, group: &Replayed) -> bool {
         self.note_ends(group);
 
         let (Replayed::Records { records, .. } | Replayed::Damaged { salvaged: records, .. }) = group;
@@ -49,7 +49,7 @@ impl Unarchived {
     }
 
     /// Adds only the ends of a group's records.
-    pub fn note_ends(&mut self, group: &Replayed) {
+    pub(crate) fn note_ends(&mut self, group: &Replayed) {
         let (Replayed::Records { records, .. } | Replayed::Damaged { salvaged: records, .. }) = group;
         for record in records {
             let end = self.ends.entry((record.stream, record.epoch)).or_default();
@@ -64,7 +64,7 @@ impl Unarchived {
     }
 
     /// Whether a record follows an entry that had to be restorable first, and that the state lacks all the same.
-    pub fn shows_lost_entries(&self, state: &State) -> bool {
+    pub(crate) fn shows_lost_entries(&self, state: &State) -> bool {
         self.opens.iter().any(|&(session, id, epoch)| {
             // Otherwise a first open is adopted, or the creation of its stream was in a lost segment.
             let is_unexplained = epoch != StreamEpoch(1)
@@ -74,22 +74,22 @@ impl Unarchived {
     }
 
     /// Notes that a WAL in the main store may have lost a recent segment.
-    pub fn note_incomplete(&mut self, session: Session) {
+    pub(crate) fn note_incomplete(&mut self, session: Session) {
         self.incomplete.insert(session);
     }
 
     /// Whether [`Unarchived::note_incomplete`] was called.
-    pub fn is_incomplete(&self) -> bool {
+    pub(crate) fn is_incomplete(&self) -> bool {
         !self.incomplete.is_empty()
     }
 
     /// Notes that a WAL has lost records of unknown streams.
-    pub fn note_unknown_loss(&mut self) {
+    pub(crate) fn note_unknown_loss(&mut self) {
         self.has_unknown_loss = true;
     }
 
     /// Applies the first opens, so that recovery replays their records.
-    pub fn adopt(&self, state: &mut State) -> std::io::Result<()> {
+    pub(crate) fn adopt(&self, state: &mut State) -> std::io::Result<()> {
         // Planted bug: see tests/simulation/workloads/planted.rs.
         headwater_node_env::fail_point_blocking!("bug.skip_adoption", {
             return Ok(());

@@ -40,7 +40,7 @@ pub(super) struct Wals {
 
 impl Wals {
     /// The WALs of `state`, unchecked.
-    pub async fn open(stores: &Stores, state: &State) -> Wals {
+    pub(crate) async fn open(stores: &Stores, state: &State) -> Wals {
         let env = stores.main.env().clone();
         let stores = WalStores::open(stores, state).await;
         Wals {
@@ -54,7 +54,7 @@ impl Wals {
     }
 
     /// Fails if a WAL could not be sealed, while the old cluster is still intact. Notes those that are missing.
-    pub async fn check(&mut self, archive: &Archive, state: &State) -> Result<()> {
+    pub(crate) async fn check(&mut self, archive: &Archive, state: &State) -> Result<()> {
         for wal in Vec::from_iter(wal::unrecovered(state)) {
             let store = match self.stores.find(&wal) {
                 Ok(store) => store,
@@ -80,7 +80,7 @@ impl Wals {
     }
 
     /// The WALs that a restore would seal in separate stores: the URL of each one's store, and where it ends now.
-    pub async fn separate_ends(&self, state: &State) -> Result<Vec<(String, Option<WalSeq>)>> {
+    pub(crate) async fn separate_ends(&self, state: &State) -> Result<Vec<(String, Option<WalSeq>)>> {
         let mut ends = Vec::new();
         for wal in wal::pending(state).into_iter().filter(|wal| !self.lost.contains_key(&wal.session)) {
             if let Some(location) = &wal.location {
@@ -92,7 +92,7 @@ impl Wals {
     }
 
     /// Gives up all separate WAL stores. They have moved on, and the original cluster may still use them.
-    pub fn treat_as_older_copy(&mut self, state: &State) {
+    pub(crate) fn treat_as_older_copy(&mut self, state: &State) {
         self.is_older_copy = true;
         for wal in wal::unrecovered(state).filter(|wal| wal.location.is_some()) {
             self.lost.insert(wal.session, "an older copy is restored without its WAL stores".to_owned());
@@ -100,12 +100,12 @@ impl Wals {
     }
 
     /// Whether the store is an older copy.
-    pub fn is_older_copy(&self) -> bool {
+    pub(crate) fn is_older_copy(&self) -> bool {
         self.is_older_copy
     }
 
     /// What is known to be lost.
-    pub fn loss(&self, state: &State) -> Loss {
+    pub(crate) fn loss(&self, state: &State) -> Loss {
         let lost = wal::pending(state).into_iter().filter(|wal| self.lost.contains_key(&wal.session));
         Loss {
             causes: self.lost.values().cloned().collect(),
@@ -114,7 +114,7 @@ impl Wals {
     }
 
     /// Seals the WALs of the archive's final state, and returns it with the changes that only they hold.
-    pub async fn seal(
+    pub(crate) async fn seal(
         &mut self,
         archive: &Archive,
         state: State,
@@ -232,7 +232,7 @@ impl Wals {
 
     /// Commits the WALs that are not lost, and starts new offset lineages at the resulting ends. Returns the
     /// streams whose WAL is damaged.
-    pub async fn branch(
+    pub(crate) async fn branch(
         &self,
         store: &Store,
         state: &mut State,

@@ -34,7 +34,7 @@ impl fmt::Display for Damage {
 }
 
 /// The names of the streams that need a piece of `stream`.
-pub fn affected(state: &State, stream: &Stream, piece: &Piece) -> Vec<Arc<str>> {
+pub(crate) fn affected(state: &State, stream: &Stream, piece: &Piece) -> Vec<Arc<str>> {
     match piece {
         Piece::Checkpoint(_) => vec![stream.name.clone()],
         Piece::Run(run) => readers(state, stream, run),

@@ -19,7 +19,7 @@ const MEMORY_BYTES: u32 = 128 << 20;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A data object and the runs and checkpoints that a state has in it.
-pub struct Referenced<'a> {
+pub(crate) struct Referenced<'a> {
     pub key: ObjectKey,
     state: &'a State,
     pieces: Vec<(StreamId, Piece)>,
@@ -27,7 +27,7 @@ pub struct Referenced<'a> {
 
 impl Referenced<'_> {
     /// Returns the whole object if all referenced parts are intact.
-    pub async fn read(&self, store: &Store) -> Result<Result<Bytes, Damage>> {
+    pub(crate) async fn read(&self, store: &Store) -> Result<Result<Bytes, Damage>> {
         // The timeout must allow for the concurrent reads that share the link.
         let shared = (self.size() as usize * CONCURRENCY).min(MEMORY_BYTES as usize);
         let inspection = Inspection::read(store, self.key, shared).await?;
@@ -50,7 +50,7 @@ impl Referenced<'_> {
 
 /// Runs `work` on each referenced object that passes `filter`, and passes the results to `done`. Stops at the first
 /// error. `verb` starts the progress messages.
-pub async fn process<T>(
+pub(crate) async fn process<T>(
     store: &Store,
     state: &State,
     filter: impl Fn(ObjectKey) -> bool,

@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The part of a session's WAL that may hold uncommitted records. Its methods take the store that holds it.
 #[derive(Clone, PartialEq, Eq)]
-pub struct PendingWal {
+pub(crate) struct PendingWal {
     pub session: Session,
     /// Whether the state lacks the end of the session.
     pub is_live: bool,
@@ -34,17 +34,17 @@ pub struct PendingWal {
 }
 
 /// The WALs that must not be missing.
-pub fn pending(state: &State) -> Vec<PendingWal> {
+pub(crate) fn pending(state: &State) -> Vec<PendingWal> {
     unrecovered(state).filter(|wal| wal.is_needed).collect()
 }
 
 /// The WALs that a restore would seal. It leaves a separate WAL store alone unless it needs it.
-pub fn unrecovered(state: &State) -> impl Iterator<Item = PendingWal> {
+pub(crate) fn unrecovered(state: &State) -> impl Iterator<Item = PendingWal> {
     all(state).filter(|wal| wal.is_needed || wal.location.is_none())
 }
 
 /// The WALs of one node that are not recovered yet.
-pub fn of_node(state: &State, node: NodeId) -> Vec<PendingWal> {
+pub(crate) fn of_node(state: &State, node: NodeId) -> Vec<PendingWal> {
     all(state).filter(|wal| wal.session.node == node).collect()
 }
 
@@ -64,7 +64,7 @@ fn all(state: &State) -> impl Iterator<Item = PendingWal> {
 }
 
 /// Whether the state lacks the `Open` that preceded a record of this stream and epoch.
-pub fn lacks_open(state: &State, id: StreamId, epoch: StreamEpoch) -> bool {
+pub(crate) fn lacks_open(state: &State, id: StreamId, epoch: StreamEpoch) -> bool {
     match state.stream(id) {
         Some(stream) => stream.epoch < epoch,
         None => id >= state.next_stream_id(),
@@ -73,7 +73,7 @@ pub fn lacks_open(state: &State, id: StreamId, epoch: StreamEpoch) -> bool {
 
 impl PendingWal {
     /// The streams that are open in its session.
-    pub fn streams(&self, state: &State) -> BTreeSet<Arc<str>> {
+    pub(crate) fn streams(&self, state: &State) -> BTreeSet<Arc<str>> {
         state
             .open_in(self.session)
             .filter_map(|id| state.stream(id))
@@ -83,12 +83,12 @@ impl PendingWal {
 
     /// Whether it is damage if `store` lacks it. The directory of a live session can hold creates and first appends
     /// that the archive does not show yet.
-    pub fn must_exist(&self, store: &Store) -> bool {
+    pub(crate) fn must_exist(&self, store: &Store) -> bool {
         self.is_needed || (self.is_live && store.kind() == Kind::File)
     }
 
     /// The damage if it is missing.
-    pub fn missing(&self, state: &State) -> Damage {
+    pub(crate) fn missing(&self, state: &State) -> Damage {
         let reason = match &self.location {
             Some(location) => {
                 format!("the WAL store {} has lost it, or the store is an older copy", location.url)
@@ -99,7 +99,7 @@ impl PendingWal {
     }
 
     /// Determines the range to replay. Returns `None` if the WAL is missing.
-    pub async fn locate(&self, store: &Store) -> Result<Option<SealedLog>> {
+    pub(crate) async fn locate(&self, store: &Store) -> Result<Option<SealedLog>> {
         if self.is_absent(store).await? {
             return Ok(None);
         }
@@ -107,7 +107,12 @@ impl PendingWal {
     }
 
     /// Seals the WAL. Returns `None` if it is missing. The loss of a directory fences its writer too.
-    pub async fn seal(&self, store: &Store, by: Session, ends_at_gap: bool) -> Result<Option<SealedLog>> {
+    pub(crate) async fn seal(
+        &self,
+        store: &Store,
+        by: Session,
+        ends_at_gap: bool,
+    ) -> Result<Option<SealedLog>> {
         if self.is_absent(store).await? || is_lost(store, self.session, self.format).await? {
             return Ok(None);
         }
@@ -128,7 +133,7 @@ impl PendingWal {
     }
 
     /// Passes each group of a range to `visit`.
-    pub async fn scan(
+    pub(crate) async fn scan(
         &self,
         store: &Store,
         range: &SealedLog,
@@ -143,7 +148,7 @@ impl PendingWal {
 
     /// Replays a located range. Confirming each lost group takes seconds, so replay ends at the first one if
     /// `is_stale` says that the cluster may have trimmed the range.
-    pub async fn replay(
+    pub(crate) async fn replay(
         &self,
         store: &Store,
         view: &View,
@@ -180,7 +185,7 @@ impl PendingWal {
     }
 
     /// Damage that affects no known stream.
-    pub fn damage(&self, reason: &str) -> Damage {
+    pub(crate) fn damage(&self, reason: &str) -> Damage {
         let path = match self.format {
             WalFormat::Objects => layout::wal_of(self.session),
             WalFormat::Files => layout::log_folder(self.session),

@@ -11,7 +11,7 @@ const REMEDIES: &str = "Set its credentials, and pass --wal-store if it has anot
                         for good, run `headwater restore --allow-missing-wals`";
 
 /// The stores of all WALs.
-pub struct WalStores {
+pub(crate) struct WalStores {
     own: Stores,
     /// By id: the store, or why it cannot be used.
     separate: BTreeMap<u128, Result<Store, String>>,
@@ -19,14 +19,14 @@ pub struct WalStores {
 
 impl WalStores {
     /// Opens the WAL stores that `state` needs.
-    pub async fn open(own: &Stores, state: &State) -> WalStores {
+    pub(crate) async fn open(own: &Stores, state: &State) -> WalStores {
         let mut stores = WalStores { own: own.clone(), separate: BTreeMap::new() };
         stores.add(state).await;
         stores
     }
 
     /// Opens those that are new in `state`. Sessions may know one store under several addresses.
-    pub async fn add(&mut self, state: &State) {
+    pub(crate) async fn add(&mut self, state: &State) {
         let new = wal::unrecovered(state).filter_map(|wal| wal.location);
         let new = Vec::from_iter(new.filter(|location| !self.separate.contains_key(&location.id)));
         let mut tried = BTreeSet::new();
@@ -40,14 +40,14 @@ impl WalStores {
     }
 
     /// The store of a WAL, or why it cannot be used.
-    pub fn find(&self, wal: &PendingWal) -> Result<&Store, &str> {
+    pub(crate) fn find(&self, wal: &PendingWal) -> Result<&Store, &str> {
         let Some(location) = &wal.location else { return Ok(&self.own.main) };
         let found = self.separate.get(&location.id).ok_or("the WAL store was not opened")?;
         found.as_ref().map_err(String::as_str)
     }
 
     /// Like [`WalStores::find`], with the remedies in the error.
-    pub fn get(&self, wal: &PendingWal) -> Result<&Store> {
+    pub(crate) fn get(&self, wal: &PendingWal) -> Result<&Store> {
         self.find(wal).map_err(|cause| anyhow!("{cause}. {REMEDIES}"))
     }
 }

@@ -19,7 +19,7 @@ impl Credentials {
     }
 
     /// Writes a generated token. The caller holds the lock of the data directory.
-    pub fn save_admin_token(&self, env: &Env, data: &Path) -> Result<(), DirError> {
+    pub(crate) fn save_admin_token(&self, env: &Env, data: &Path) -> Result<(), DirError> {
         let Some(token) = self.admin_token.as_ref().filter(|_| self.is_admin_generated) else {
             return Ok(());
         };

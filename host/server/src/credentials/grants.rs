@@ -19,7 +19,7 @@ const PUBLIC_ADMIN: &str = "--public-admin";
 const NO_AUTH: &str = "--auth none";
 
 /// A secret or a setting that gives somebody access.
-pub struct Grant {
+pub(crate) struct Grant {
     kind: &'static str,
     pub text: String,
 }
@@ -31,13 +31,13 @@ impl Grant {
     }
 
     /// Adds its salted hash to a record.
-    pub fn add_to(&self, record: &mut StartRecord) {
+    pub(crate) fn add_to(&self, record: &mut StartRecord) {
         let hash = record.hash(&self.text);
         record.credentials.entry(self.kind.to_owned()).or_default().insert(hash);
     }
 
     /// Whether the process of a record gives this access too.
-    pub fn is_in(&self, record: &StartRecord) -> bool {
+    pub(crate) fn is_in(&self, record: &StartRecord) -> bool {
         // Earlier releases record no keys. The grant of the issuer covers a process that has no file.
         if self.kind == JWT_KEY && !record.credentials.contains_key(JWT_KEY) {
             return true;
@@ -57,7 +57,7 @@ fn key_grants(file: &KeyFile) -> Vec<Grant> {
 }
 
 /// Replaces the keys of a record with those that were loaded last.
-pub fn record_keys(file: &KeyFile, record: &mut StartRecord) {
+pub(crate) fn record_keys(file: &KeyFile, record: &mut StartRecord) {
     // A missing entry would let a standby keep all of its keys.
     record.credentials.insert(JWT_KEY.to_owned(), Default::default());
     for grant in key_grants(file) {
@@ -67,7 +67,7 @@ pub fn record_keys(file: &KeyFile, record: &mut StartRecord) {
 
 impl Credentials {
     /// Everything that gives access to this process, and that is not in the metadata.
-    pub fn grants(&self, settings: &Settings) -> Vec<Grant> {
+    pub(crate) fn grants(&self, settings: &Settings) -> Vec<Grant> {
         let mut grants = Vec::from_iter(self.app_tokens.iter().map(|token| Grant::new(APP_TOKEN, token)));
         if !self.is_admin_generated {
             grants.extend(self.admin_token.iter().map(|token| Grant::new(ADMIN_TOKEN, token)));
@@ -94,7 +94,7 @@ impl Credentials {
     }
 
     /// Disables the keys of the `--jwks` file that `successor` lacks.
-    pub fn restrict_keys(&self, successor: &StartRecord) {
+    pub(crate) fn restrict_keys(&self, successor: &StartRecord) {
         let Some(file) = &self.key_file else { return };
         for grant in key_grants(file) {
             if !grant.is_in(successor) {
@@ -115,7 +115,7 @@ impl Credentials {
     }
 
     /// Drops the grants that `successor` lacks, and returns their kinds. Fails if the process cannot do without one.
-    pub fn restrict(
+    pub(crate) fn restrict(
         &mut self,
         settings: &Settings,
         successor: &StartRecord,
@@ -149,7 +149,7 @@ impl Credentials {
     }
 
     /// The kinds of the grants that the process of a record lacks.
-    pub fn missing_in(&self, settings: &Settings, record: &StartRecord) -> Vec<&'static str> {
+    pub(crate) fn missing_in(&self, settings: &Settings, record: &StartRecord) -> Vec<&'static str> {
         self.grants(settings).iter().filter(|grant| !grant.is_in(record)).map(|grant| grant.kind).collect()
     }
 }

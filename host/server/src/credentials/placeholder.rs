@@ -9,7 +9,7 @@ const SHORT_DELIMITERS: [(&str, &str); 2] = [("`", "`"), ("<", ">")];
 const QUOTES: [char; 6] = ['"', '\'', '“', '”', '‘', '’'];
 
 /// Whether a secret is, or has as a part, a command substitution, a reference to a variable or a blank to fill in.
-pub fn is_placeholder(secret: &str) -> bool {
+pub(crate) fn is_placeholder(secret: &str) -> bool {
     let text = secret.trim_matches(is_wrapping);
     for (open, close) in LONG_DELIMITERS {
         // Splitting at spaces leaves only the start of a command.

@@ -20,7 +20,7 @@ use std::time::Duration;
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A node's part in choosing the first policy.
-pub struct InitialPolicy {
+pub(crate) struct InitialPolicy {
     /// The founder activates the default policy if it has no other.
     pub is_founder: bool,
     validated: Option<Validated>,
@@ -51,7 +51,7 @@ async fn validate(
 
 impl InitialPolicy {
     /// Fails before a cluster is bootstrapped on an empty store. An existing cluster does not need the files.
-    pub async fn prepare(
+    pub(crate) async fn prepare(
         env: &Env,
         policies: &Arc<Policies>,
         flags: &PolicyFlags,
@@ -66,7 +66,11 @@ impl InitialPolicy {
     }
 
     /// Returns once the cluster has a policy, or with false if the session has ended.
-    pub async fn establish(&mut self, parts: &Components, session: Session) -> Result<bool, ConfigError> {
+    pub(crate) async fn establish(
+        &mut self,
+        parts: &Components,
+        session: Session,
+    ) -> Result<bool, ConfigError> {
         let validated = self.validated.take();
         if is_new(&parts.metadata.view()) && !self.first_policy(parts, session, validated).await? {
             return Ok(false);

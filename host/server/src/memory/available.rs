@@ -5,17 +5,17 @@ use headwater_node_env::Env;
 use std::path::Path;
 
 /// Returns the text of a file, if it can be read.
-pub type Files<'a> = &'a dyn Fn(&Path) -> Option<String>;
+pub(crate) type Files<'a> = &'a dyn Fn(&Path) -> Option<String>;
 
 /// A node without a limit sizes its caches and queues as for this one.
 const PLANNED_WITHOUT_LIMIT: u64 = 2 << 30;
 
 /// The memory that `nodes` in this control group have together, or `None` if they need no limit.
-pub fn limit(env: &Env, nodes: u16) -> Option<u64> {
+pub(crate) fn limit(env: &Env, nodes: u16) -> Option<u64> {
     detect(&|path| read_text(env, path), nodes)
 }
 
-pub fn read_text(env: &Env, path: &Path) -> Option<String> {
+pub(crate) fn read_text(env: &Env, path: &Path) -> Option<String> {
     Some(String::from_utf8_lossy(&env.disk.read(path).ok()?).into_owned())
 }
 

@@ -22,7 +22,7 @@ struct Mount<'a> {
 /// The lowest limit of the group and its ancestors.
 ///
 /// A container usually sees only its own group. Version 1 still reports what the group inherits, but version 2 does not.
-pub fn limit(read: Files) -> Option<u64> {
+pub(crate) fn limit(read: Files) -> Option<u64> {
     let limits = groups(read).into_iter().flat_map(|(version, group)| version.limits(read, &group));
     limits.flatten().filter(|limit| *limit < UNLIMITED).min()
 }
@@ -30,7 +30,7 @@ pub fn limit(read: Files) -> Option<u64> {
 /// The statistics of the group that holds this process to `limit`. A roomier group may have the sockets of others.
 ///
 /// Only version 2 counts sockets against the limit.
-pub fn statistics_file(read: Files, limit: u64) -> Option<PathBuf> {
+pub(crate) fn statistics_file(read: Files, limit: u64) -> Option<PathBuf> {
     let is_limiting = |(version, group): &(Version, PathBuf)| {
         matches!(version, Version::V2)
             && version.limits(read, group).into_iter().flatten().any(|it| it <= limit)
@@ -40,7 +40,7 @@ pub fn statistics_file(read: Files, limit: u64) -> Option<PathBuf> {
 }
 
 /// The bytes in the socket buffers of a group, from its [`statistics_file`].
-pub fn socket_memory(read: Files, statistics: &Path) -> Option<u64> {
+pub(crate) fn socket_memory(read: Files, statistics: &Path) -> Option<u64> {
     read(statistics)?.lines().find_map(|line| line.strip_prefix("sock ")?.parse().ok())
 }
 

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Default of `--max-open`.
-pub const DEFAULT_MAX_OPEN: usize = 100_000;
+pub(crate) const DEFAULT_MAX_OPEN: usize = 100_000;
 /// By default, one stream may be open per this many bytes of the limit.
 const LIMIT_PER_OPEN_STREAM: u64 = 8 << 10;
 /// A name is in its stream, in the index and in each snapshot being written. A snapshot is allocated at once, so
@@ -37,7 +37,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Lowers the default of `--max-open` to fit the budget. Any other value is kept.
-pub fn max_open(configured: usize, budget: MemoryBudget) -> usize {
+pub(crate) fn max_open(configured: usize, budget: MemoryBudget) -> usize {
     match budget.limit() {
         Some(limit) if configured == DEFAULT_MAX_OPEN => {
             configured.min((limit / LIMIT_PER_OPEN_STREAM) as usize)
@@ -47,7 +47,7 @@ pub fn max_open(configured: usize, budget: MemoryBudget) -> usize {
 }
 
 /// The unsent bytes that a client's socket may hold. The kernel would allow megabytes, and charge them to the container.
-pub fn max_unsent(budget: MemoryBudget) -> u32 {
+pub(crate) fn max_unsent(budget: MemoryBudget) -> u32 {
     match budget.limit() {
         Some(limit) => (limit / LIMIT_PER_UNSENT_BYTE).clamp(MIN_UNSENT, MAX_UNSENT) as u32,
         None => DEFAULT_UNSENT,
@@ -55,7 +55,7 @@ pub fn max_unsent(budget: MemoryBudget) -> u32 {
 }
 
 /// The default stream settings, sized for the budget.
-pub fn stream_settings(budget: MemoryBudget) -> Settings {
+pub(crate) fn stream_settings(budget: MemoryBudget) -> Settings {
     let uncommitted_bytes = budget.uncommitted() as usize;
     let mut settings = Settings { uncommitted_bytes, tail_bytes: budget.tails(), ..Settings::default() };
     settings.wal.object_bytes = settings.wal.object_bytes.min(uncommitted_bytes / 16);
@@ -63,7 +63,7 @@ pub fn stream_settings(budget: MemoryBudget) -> Settings {
 }
 
 /// The frontend's shares of the budget.
-pub fn frontend_options(budget: MemoryBudget) -> MemoryOptions {
+pub(crate) fn frontend_options(budget: MemoryBudget) -> MemoryOptions {
     MemoryOptions {
         uploads: budget.uploads() as usize,
         compression: budget.compression() as usize,
@@ -73,7 +73,7 @@ pub fn frontend_options(budget: MemoryBudget) -> MemoryOptions {
 }
 
 /// Tells the frontend how close the memory in use is to `limit`, until cancelled.
-pub async fn monitor(env: Env, limit: u64, frontend: Frontend) {
+pub(crate) async fn monitor(env: Env, limit: u64, frontend: Frontend) {
     if limit < MemoryBudget::MIN_LIMIT {
         let minimum = MemoryBudget::MIN_LIMIT;
         tracing::warn!(
@@ -108,7 +108,7 @@ pub async fn monitor(env: Env, limit: u64, frontend: Frontend) {
 }
 
 /// Asks all nodes to release idle streams while memory is short here, because every open stream takes some of it.
-pub async fn relieve(parts: Arc<Components>, limit: u64) {
+pub(crate) async fn relieve(parts: Arc<Components>, limit: u64) {
     let limit = limit.max(MemoryBudget::MIN_LIMIT);
     loop {
         parts.env.clock.sleep(RELIEF_INTERVAL).await;

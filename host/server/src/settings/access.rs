@@ -27,7 +27,7 @@ enum AuthMode {
 
 /// Field names are the keys of `--dump-config`.
 #[derive(Args, Clone, Debug, Serialize)]
-pub struct AuthFlags {
+pub(crate) struct AuthFlags {
     /// Whether the client listener requires credentials. Use the same value on every node. Without this flag, the node
     /// is local only: it must listen on loopback, and refuses other host names and the pages of other sites. With
     /// --single, the default is `required`.

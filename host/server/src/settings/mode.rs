@@ -4,7 +4,7 @@ use super::Settings;
 
 /// How a node relates to its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
+pub(crate) enum Mode {
     /// The node bootstraps a cluster if there is none.
     Default,
     /// `--join`: the node never bootstraps.
@@ -17,12 +17,12 @@ pub enum Mode {
 
 impl Mode {
     /// Whether this is the only node, which restores itself from the store when necessary.
-    pub fn restores_itself(self) -> bool {
+    pub(crate) fn restores_itself(self) -> bool {
         matches!(self, Mode::AutoRestore | Mode::Container)
     }
 
     /// Whether the node runs with `--single`.
-    pub fn is_container(self) -> bool {
+    pub(crate) fn is_container(self) -> bool {
         self == Mode::Container
     }
 }

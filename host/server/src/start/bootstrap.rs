@@ -65,7 +65,7 @@ pub enum BootstrapError {
 }
 
 /// Returns `None` for an empty store. Fails for a WAL store, a backup, and a store that has lost that object.
-pub async fn latest_generation(env: &Env, store: &Store) -> Result<Option<Generation>, StoreError> {
+pub(crate) async fn latest_generation(env: &Env, store: &Store) -> Result<Option<Generation>, StoreError> {
     if retry(env, || store.is_wal_store()).await? {
         let reason =
             "--store is a WAL store; pass it as --wal-store, and the cluster's store as --store".into();
@@ -89,7 +89,7 @@ async fn refuse_backup(env: &Env, store: &Store) -> Result<(), StoreError> {
 }
 
 /// Bootstraps a cluster. If another node wins the race, joins its cluster.
-pub async fn bootstrap(env: &Env, dir: &mut DataDir, store: &Store) -> Result<Start, BootstrapError> {
+pub(crate) async fn bootstrap(env: &Env, dir: &mut DataDir, store: &Store) -> Result<Start, BootstrapError> {
     let own = dir.found()?;
     match retry(env, || store.claim_cluster(own.0)).await {
         Ok(()) => {
@@ -105,7 +105,7 @@ pub async fn bootstrap(env: &Env, dir: &mut DataDir, store: &Store) -> Result<St
 }
 
 /// Makes the directory belong to `cluster`, or else to the one that another node is about to bootstrap.
-pub async fn join(
+pub(crate) async fn join(
     env: &Env,
     dir: &mut DataDir,
     store: &Store,
@@ -139,7 +139,7 @@ async fn wait_for_bootstrap(env: &Env, store: &Store) -> Result<ClusterId, Boots
 }
 
 /// Peer addresses from `--join` and the store. Waits for one if the node needs it.
-pub async fn peers(
+pub(crate) async fn peers(
     env: &Env,
     dir: &DataDir,
     store: &Store,

@@ -4,7 +4,7 @@ use crate::settings::Mode;
 use headwater_node_raft::ClusterId;
 
 /// Decides how a node starts.
-pub fn decide(facts: &Facts) -> Decision {
+pub(crate) fn decide(facts: &Facts) -> Decision {
     match (facts.mode, facts.latest) {
         (Mode::AutoRestore | Mode::Container, _) => as_single_node(facts),
         (_, Some(latest)) => in_cluster(facts.directory, latest),
@@ -14,7 +14,7 @@ pub fn decide(facts: &Facts) -> Decision {
 
 /// Everything that the decision depends on.
 #[derive(Clone, Copy, Debug)]
-pub struct Facts {
+pub(crate) struct Facts {
     pub mode: Mode,
     pub directory: Directory,
     /// The store's latest generation, unless the store is empty.
@@ -27,7 +27,7 @@ pub struct Facts {
 
 /// What the data directory holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Directory {
+pub(crate) enum Directory {
     Empty,
     /// A cluster id that it has generated, and that may not have reached the store.
     Bootstrapping(ClusterId),
@@ -43,7 +43,7 @@ pub enum Directory {
 
 /// Why a single node gives up an attempt and starts once more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RetryReason {
+pub(crate) enum RetryReason {
     /// Its directory is behind this cluster, or cannot get a quorum in it.
     Outdated(ClusterId),
     /// Its directory is damaged.
@@ -54,7 +54,7 @@ pub enum RetryReason {
 
 /// How a node is to start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Decision {
+pub(crate) enum Decision {
     /// With the state in its directory.
     Resume {
         /// That state is from a restore, and no node has run with it.
@@ -74,7 +74,7 @@ pub enum Decision {
 
 /// Why a node does not start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub(crate) enum Refusal {
     /// The directory and the store belong to different clusters.
     TwoClusters { directory: ClusterId, store: ClusterId },
     /// The directory belongs to this cluster, but the store is empty.

@@ -30,7 +30,7 @@ const REBIND_INTERVAL: Duration = Duration::from_millis(50);
 const REBIND_ATTEMPTS: u32 = 100;
 
 /// A data directory that belongs to the store's latest generation.
-pub struct Prepared {
+pub(crate) struct Prepared {
     pub dir: DataDir,
     pub start: Start,
     pub generation: Generation,
@@ -42,7 +42,7 @@ pub struct Prepared {
 }
 
 /// The inputs of one attempt.
-pub struct Preparation<'a> {
+pub(crate) struct Preparation<'a> {
     pub settings: &'a Settings,
     /// Connects to peers.
     pub env: &'a Env,
@@ -70,7 +70,7 @@ enum Plan {
 
 impl Preparation<'_> {
     /// Probes the store, and bootstraps, finds or restores its cluster.
-    pub async fn run(&self, dir: DataDir) -> Result<Prepared, StartFailure> {
+    pub(crate) async fn run(&self, dir: DataDir) -> Result<Prepared, StartFailure> {
         let store = &self.stores.main;
         let reporter = Reporter::new(store, |step| tracing::info!("auto-restore: {step}"));
         if !self.settings.mode().restores_itself() {

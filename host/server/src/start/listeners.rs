@@ -12,7 +12,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
-pub struct Listeners {
+pub(crate) struct Listeners {
     pub client: Arc<dyn Listener>,
     /// Base URL for clients.
     pub address: String,
@@ -23,7 +23,7 @@ pub struct Listeners {
 }
 
 /// Binds the sockets, unless an earlier attempt has `kept` them.
-pub async fn open(
+pub(crate) async fn open(
     settings: &Settings,
     env: &Env,
     credentials: &Credentials,

@@ -15,15 +15,15 @@ mod decision;
 mod directory;
 mod listeners;
 mod peer_address;
-pub mod policy;
-pub mod resume;
-pub mod space;
+pub(crate) mod policy;
+pub(crate) mod resume;
+pub(crate) mod space;
 mod stages;
-pub mod standby;
-pub mod takeover;
+pub(crate) mod standby;
+pub(crate) mod takeover;
 
 pub use bootstrap::BootstrapError;
-pub use decision::RetryReason;
+pub(crate) use decision::RetryReason;
 pub use stages::start;
 pub(crate) use stages::{run_stages, stand_by};
 
@@ -32,7 +32,7 @@ use anyhow::anyhow;
 
 /// How a node has started. The stages after `directory` follow this.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Start {
+pub(crate) enum Start {
     /// With the state in its directory.
     Resume {
         /// That state is from a restore, and no node has run with it.
@@ -50,13 +50,13 @@ pub enum Start {
 
 impl Start {
     /// Whether the node is the only voter of a generation that has never had a leader.
-    pub fn is_restored(self) -> bool {
+    pub(crate) fn is_restored(self) -> bool {
         matches!(self, Start::Restore | Start::Resume { is_restored: true })
     }
 }
 
 /// Why an attempt to start has failed.
-pub enum StartFailure {
+pub(crate) enum StartFailure {
     /// No further attempt can succeed.
     Failed(NodeError),
     /// Another process has started or answered since this one decided to restore.
@@ -76,7 +76,7 @@ impl<E: Into<NodeError>> From<E> for StartFailure {
 }
 
 impl StartFailure {
-    pub fn into_error(self) -> NodeError {
+    pub(crate) fn into_error(self) -> NodeError {
         match self {
             StartFailure::Failed(error) | StartFailure::Declined(error) | StartFailure::Retry(_, error) => {
                 error

@@ -11,7 +11,7 @@ const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
 
 /// Advertises the address of the host's name for a wildcard peer listener, because one template cannot name the
 /// address of each container.
-pub async fn detect(env: &Env, settings: &mut Settings) -> Result<(), ConfigError> {
+pub(crate) async fn detect(env: &Env, settings: &mut Settings) -> Result<(), ConfigError> {
     if !settings.detects_peer_address() {
         return Ok(());
     }

@@ -11,11 +11,11 @@ use headwater_node_policy::{NotReady, Policies};
 use headwater_node_store::Store;
 
 /// Why this process would serve worse than one that has loaded the active policy.
-pub struct UnloadedPolicy(NotReady);
+pub(crate) struct UnloadedPolicy(NotReady);
 
 impl UnloadedPolicy {
     /// Interprets the result of compiling the active policy of `state`.
-    pub fn find(
+    pub(crate) fn find(
         compiled: Result<(), NotReady>,
         policies: &Policies,
         state: &State,
@@ -30,7 +30,7 @@ impl UnloadedPolicy {
     }
 
     /// Fails if another process answers. A live session does not show that, because it outlasts a kill.
-    pub async fn check_alone(&self, store: &Store) -> Result<(), NodeError> {
+    pub(crate) async fn check_alone(&self, store: &Store) -> Result<(), NodeError> {
         tracing::info!("cannot load the active policy; checking whether the previous process still serves");
         if retry(store.env(), || standby::is_answered(store)).await? {
             return Err(self.refusal());
@@ -38,7 +38,7 @@ impl UnloadedPolicy {
         Ok(())
     }
 
-    pub fn refusal(&self) -> NodeError {
+    pub(crate) fn refusal(&self) -> NodeError {
         let remedy = match self.0 {
             NotReady::Broken(..) => "Deploy the previous version",
             _ => "Give this container more memory or CPU",

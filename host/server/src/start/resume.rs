@@ -16,7 +16,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Fences an earlier process that may still run, and fails if the store has a change that the directory lacks. Must
 /// precede the first registration, after which the archive would continue from the directory.
-pub async fn check(parts: &Components, archiver: &Archiver, epoch: Epoch) -> Result<(), NodeError> {
+pub(crate) async fn check(parts: &Components, archiver: &Archiver, epoch: Epoch) -> Result<(), NodeError> {
     let view = parts.metadata.view();
     if !parts.metadata.is_sole_voter() || view.version() < V15 {
         return Ok(());
@@ -36,7 +36,7 @@ pub async fn check(parts: &Components, archiver: &Archiver, epoch: Epoch) -> Res
 
 /// Whether an earlier process of this node may still run. Holding the lock that a session had proves that its
 /// process is gone.
-pub fn may_still_run(parts: &Components, view: &View) -> bool {
+pub(crate) fn may_still_run(parts: &Components, view: &View) -> bool {
     let live = view.sessions().map(|live| (live.session, &live.info.lock));
     // A clean stop evicts its own session, which the next process still has to recover.
     let ended = view.unrecovered().filter(|ended| ended.why != RetiredBy::Evicted);

@@ -17,7 +17,7 @@ const AMPLE_BYTES: u64 = 1 << 30;
 const AMPLE_BYTES_PER_STREAM: u64 = 4 << 10;
 
 /// Fails unless an empty directory can hold `state` and the reserve. Leaves it empty.
-pub async fn check_for_restore(
+pub(crate) async fn check_for_restore(
     env: &Env,
     data: &Path,
     mut dir: DataDir,
@@ -38,7 +38,7 @@ pub async fn check_for_restore(
 }
 
 /// Fails unless a directory that has the metadata can hold the reserve too.
-pub async fn check_reserve(env: &Env, data: &Path) -> Result<(), ConfigError> {
+pub(crate) async fn check_reserve(env: &Env, data: &Path) -> Result<(), ConfigError> {
     let disk_env = env.clone();
     let data = data.to_owned();
     env.blocking(move || try_reserve(&disk_env, &data)).await

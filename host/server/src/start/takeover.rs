@@ -11,7 +11,7 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(300);
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Resolves if a single node has not got its predecessor's vote in time. It must then restore.
-pub async fn overdue(parts: &Components) -> NodeError {
+pub(crate) async fn overdue(parts: &Components) -> NodeError {
     let metadata = &parts.metadata;
     // The entry that adds this member follows all earlier ones.
     let has_metadata = || {

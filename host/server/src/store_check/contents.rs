@@ -49,7 +49,7 @@ impl Required {
 }
 
 /// The key of an object whose absence shows that the store is older than the metadata.
-pub async fn find_missing(parts: &Components) -> Result<Option<String>, StoreError> {
+pub(crate) async fn find_missing(parts: &Components) -> Result<Option<String>, StoreError> {
     let required = Required::all(&parts.metadata.view());
     let missing = try_join_all(required.into_iter().map(|it| it.if_missing(&parts.stores.main))).await?;
     let mut missing: Vec<Required> = missing.into_iter().flatten().collect();

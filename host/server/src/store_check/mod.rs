@@ -9,12 +9,12 @@
 
 mod contents;
 mod peers;
-pub mod position;
+pub(crate) mod position;
 mod verdict;
-pub mod wal_store;
-pub mod watch;
+pub(crate) mod wal_store;
+pub(crate) mod watch;
 
-pub use peers::respond;
+pub(crate) use peers::respond;
 
 use crate::{Components, NodeError};
 use headwater_node_env::Env;
@@ -28,7 +28,7 @@ use verdict::Verdict;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Waits until the store is known to be the cluster's, and fails if it is known not to be.
-pub async fn verify(parts: &Components) -> Result<(), NodeError> {
+pub(crate) async fn verify(parts: &Components) -> Result<(), NodeError> {
     // Planted bug: see tests/simulation/workloads/planted.rs.
     headwater_node_env::fail_point!("bug.skip_store_check", {
         return Ok(());

@@ -14,7 +14,7 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Writes a marker and asks the other members whether they see it.
-pub async fn compare(parts: &Components) -> Verdict {
+pub(crate) async fn compare(parts: &Components) -> Verdict {
     let status = parts.metadata.status();
     if status.voters == [status.me] && status.learners.is_empty() {
         return Verdict::Agreed;
@@ -32,7 +32,11 @@ pub async fn compare(parts: &Components) -> Verdict {
 }
 
 /// Like [`compare`] for a WAL store, which only the sessions of the nodes in `users` have recorded.
-pub async fn compare_wal_stores(parts: &Components, store: &Store, users: &BTreeSet<NodeId>) -> Verdict {
+pub(crate) async fn compare_wal_stores(
+    parts: &Components,
+    store: &Store,
+    users: &BTreeSet<NodeId>,
+) -> Verdict {
     if users.is_empty() {
         return Verdict::Agreed;
     }
@@ -78,7 +82,7 @@ async fn has_marker(stores: &Stores, marker: u128) -> Result<bool, StoreError> {
 }
 
 /// Looks for a peer's marker. `None` means that the peer's store is full, so it could not write one.
-pub async fn respond(stores: &Stores, marker: Option<u128>) -> StoreMatch {
+pub(crate) async fn respond(stores: &Stores, marker: Option<u128>) -> StoreMatch {
     let result = match marker {
         Some(marker) => has_marker(stores, marker)
             .await

@@ -19,7 +19,7 @@ const ATTEMPTS: u32 = 6;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Where the archive ends.
-pub enum ArchiveEnd {
+pub(crate) enum ArchiveEnd {
     /// At the expected index or later. `None` if it is empty or damaged, which says nothing about the store's age.
     Expected(Option<LogPoint>),
     /// At this earlier index.
@@ -27,7 +27,7 @@ pub enum ArchiveEnd {
 }
 
 /// Finds the end of an archive that has reached `expected` before.
-pub async fn find_end(env: &Env, archive: &Archive, expected: u64) -> Result<ArchiveEnd, StoreError> {
+pub(crate) async fn find_end(env: &Env, archive: &Archive, expected: u64) -> Result<ArchiveEnd, StoreError> {
     let look = || async {
         match archive.last_entry().await {
             Ok(last) => Ok(match last.map_or(0, |point| point.index) {
@@ -56,7 +56,7 @@ pub async fn find_end(env: &Env, archive: &Archive, expected: u64) -> Result<Arc
 }
 
 /// Returns the last archived entry. Fails if that is before the recorded position.
-pub async fn check(
+pub(crate) async fn check(
     env: &Env,
     data: &Path,
     cluster: ClusterId,
@@ -93,7 +93,7 @@ async fn write(env: &Env, file: PathBuf, cluster: ClusterId, numbers: String) {
 }
 
 /// The cluster whose archive the directory has followed, which is known even if its identity file is damaged.
-pub fn recorded_cluster(env: &Env, data: &Path) -> Option<ClusterId> {
+pub(crate) fn recorded_cluster(env: &Env, data: &Path) -> Option<ClusterId> {
     let text = String::from_utf8(env.disk.read(&data.join(ARCHIVE_FILE)).ok()?).ok()?;
     u128::from_str_radix(text.split_once(' ')?.0, 16).ok().map(ClusterId)
 }
@@ -103,13 +103,13 @@ fn read_archive(env: &Env, data: &Path, cluster: ClusterId) -> u64 {
 }
 
 /// The last session that had a separate WAL store, and how far its WAL was durable.
-pub fn read_wal(env: &Env, data: &Path, cluster: ClusterId) -> Option<(Session, WalSeq)> {
+pub(crate) fn read_wal(env: &Env, data: &Path, cluster: ClusterId) -> Option<(Session, WalSeq)> {
     let [node, epoch, end] = read(env, &data.join(WAL_FILE), cluster)?;
     Some((Session { node: NodeId(node), epoch: Epoch(epoch) }, WalSeq(end)))
 }
 
 /// Keeps the archive's position up to date until cancelled.
-pub async fn record(env: Env, data: PathBuf, metadata: Metadata) {
+pub(crate) async fn record(env: Env, data: PathBuf, metadata: Metadata) {
     let cluster = metadata.status().cluster;
     let mut recorded = read_archive(&env, &data, cluster);
     loop {
@@ -120,7 +120,7 @@ pub async fn record(env: Env, data: PathBuf, metadata: Metadata) {
 }
 
 /// Keeps a WAL's position up to date until cancelled.
-pub async fn record_wal(env: Env, data: PathBuf, cluster: ClusterId, wal: Wal) {
+pub(crate) async fn record_wal(env: Env, data: PathBuf, cluster: ClusterId, wal: Wal) {
     let Session { node, epoch } = wal.session();
     let mut recorded = WalSeq(0);
     loop {

@@ -5,7 +5,7 @@ use headwater_node_peer::StoreMatch;
 use std::collections::BTreeSet;
 
 /// How one Raft member's store compares with this node's.
-pub struct Comparison {
+pub(crate) struct Comparison {
     pub node: NodeId,
     pub votes: bool,
     /// It serves a registered session, so it has passed this check.
@@ -14,7 +14,7 @@ pub struct Comparison {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     /// A serving node uses this store.
     InUse,
     /// A majority of the voters uses this store, and no serving node was reached.
@@ -27,7 +27,7 @@ pub enum Verdict {
 
 impl Comparison {
     /// The verdict, if this response alone decides it.
-    pub fn decides(&self) -> Option<Verdict> {
+    pub(crate) fn decides(&self) -> Option<Verdict> {
         match self.result {
             StoreMatch::Same if self.serves => Some(Verdict::InUse),
             StoreMatch::Different if self.serves => Some(Verdict::Different([self.node].into())),
@@ -37,7 +37,7 @@ impl Comparison {
 }
 
 /// Decides by majority, given the comparisons of all members including this one.
-pub fn by_majority(all: &[Comparison]) -> Verdict {
+pub(crate) fn by_majority(all: &[Comparison]) -> Verdict {
     let voters = || all.iter().filter(|it| it.votes);
     let with = |result: StoreMatch| voters().filter(move |it| it.result == result);
     let different: BTreeSet<NodeId> = with(StoreMatch::Different).map(|it| it.node).collect();
@@ -62,7 +62,7 @@ pub fn by_majority(all: &[Comparison]) -> Verdict {
 
 /// Decides for a WAL store when none of its `users` serves. One that does not respond may be serving, unless a
 /// majority has seen the marker.
-pub fn among_users(all: &[Comparison], users: &BTreeSet<NodeId>) -> Verdict {
+pub(crate) fn among_users(all: &[Comparison], users: &BTreeSet<NodeId>) -> Verdict {
     let unknown = all.iter().filter(|it| users.contains(&it.node)).find_map(|it| match &it.result {
         StoreMatch::Unknown(cause) => Some(format!("node {}: {cause}", it.node)),
         _ => None,
@@ -71,7 +71,7 @@ pub fn among_users(all: &[Comparison], users: &BTreeSet<NodeId>) -> Verdict {
 }
 
 /// `node 1, node 2`.
-pub fn list(nodes: &BTreeSet<NodeId>) -> String {
+pub(crate) fn list(nodes: &BTreeSet<NodeId>) -> String {
     Vec::from_iter(nodes.iter().map(|node| format!("node {node}"))).join(", ")
 }
 

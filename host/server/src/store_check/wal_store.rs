@@ -23,7 +23,7 @@ struct RequiredWal {
 }
 
 /// Fails if the cluster cannot record the location of a WAL.
-pub fn check_version(view: &State) -> Result<(), StartError> {
+pub(crate) fn check_version(view: &State) -> Result<(), StartError> {
     // A new cluster gets its version with its first node.
     if view.version() >= V16 || view.nodes().next().is_none() {
         return Ok(());
@@ -39,7 +39,7 @@ pub fn check_version(view: &State) -> Result<(), StartError> {
 ///
 /// Runs before registering, and again once `recorded` has its location in the metadata. Of two nodes that start
 /// together, the later one then finds the other's session.
-pub async fn verify(parts: &Components, recorded: Option<Session>) -> Result<(), NodeError> {
+pub(crate) async fn verify(parts: &Components, recorded: Option<Session>) -> Result<(), NodeError> {
     let Some((own, store)) = parts.stores.separate() else { return Ok(()) };
     check_version(&parts.metadata.view())?;
     let check = Check { parts, own, store, recorded };

@@ -22,7 +22,7 @@ const PROMPT_RESPONSE: Duration = Duration::from_millis(100);
 const ARCHIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Resolves once a store is confirmed to have lost what was durable in it.
-pub async fn loss(parts: &Components, archiver: &Archiver, streams: &Streams) -> StoreError {
+pub(crate) async fn loss(parts: &Components, archiver: &Archiver, streams: &Streams) -> StoreError {
     tokio::select! {
         biased;
         error = wal_loss(parts, streams) => error,
@@ -31,7 +31,7 @@ pub async fn loss(parts: &Components, archiver: &Archiver, streams: &Streams) ->
 }
 
 /// The part of [`loss`] that needs no session.
-pub async fn main_store_loss(parts: &Components, archiver: &Archiver) -> StoreError {
+pub(crate) async fn main_store_loss(parts: &Components, archiver: &Archiver) -> StoreError {
     tokio::select! {
         biased;
         evidence = archiver.loss() => super::outdated(&evidence),

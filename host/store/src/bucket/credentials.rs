@@ -59,13 +59,13 @@ impl Refresher {
 }
 
 impl<T: Clone + Send + 'static> Kept<T> {
-    pub fn new(refresher: Refresher) -> Kept<T> {
+    pub(crate) fn new(refresher: Refresher) -> Kept<T> {
         Kept { refresher, state: Arc::default() }
     }
 
     /// Returns the latest credentials, and runs `fetch` unless a refresh is running or has just failed. Fails only
     /// if there have never been any.
-    pub async fn get<E: Error + 'static>(
+    pub(crate) async fn get<E: Error + 'static>(
         &self,
         fetch: impl Future<Output = Result<T, E>> + Send + 'static,
     ) -> Result<T, E> {
@@ -82,7 +82,7 @@ impl<T: Clone + Send + 'static> Kept<T> {
     }
 
     /// The credentials, if they were fetched within `age`.
-    pub fn younger_than(&self, age: Duration) -> Option<T> {
+    pub(crate) fn younger_than(&self, age: Duration) -> Option<T> {
         let now = self.refresher.env.clock.monotonic();
         let state = self.state.lock();
         state.as_ref().filter(|it| now <= it.fetched_at + age).map(|it| it.credentials.clone())
@@ -90,7 +90,7 @@ impl<T: Clone + Send + 'static> Kept<T> {
 
     /// Replaces the credentials in the background, unless there are none or a refresh has just failed. Returns the
     /// refresh that is running.
-    pub fn start_refresh<E: Error + 'static>(
+    pub(crate) fn start_refresh<E: Error + 'static>(
         &self,
         fetch: impl Future<Output = Result<T, E>> + Send + 'static,
     ) -> Option<Refresh> {
@@ -115,7 +115,7 @@ impl<T: Clone + Send + 'static> Kept<T> {
         apply(self.state.lock().as_mut().expect("credentials are never forgotten"))
     }
 
-    pub fn keep(&self, credentials: T) {
+    pub(crate) fn keep(&self, credentials: T) {
         let fetched_at = self.refresher.env.clock.monotonic();
         let earlier =
             self.state.lock().replace(State { credentials, fetched_at, retry_at: None, refresh: None });

@@ -24,7 +24,7 @@ pub(super) struct Chunk {
 impl Extent {
     /// The next chunk, of about `size` bytes at most. Boundaries are multiples of `alignment`, so that readers
     /// at nearby positions share chunks. Both must be multiples of `BLOCK_SIZE`.
-    pub fn next_chunk(&self, size: u64, alignment: u64) -> Chunk {
+    pub(crate) fn next_chunk(&self, size: u64, alignment: u64) -> Chunk {
         let Extent { run, wanted } = self;
         let object = run.object;
         let alignment = alignment.min(size);
@@ -40,7 +40,7 @@ impl Extent {
 }
 
 impl Chunk {
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.end - self.start
     }
 }

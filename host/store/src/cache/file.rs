@@ -50,7 +50,7 @@ struct OpenObject {
 impl FileReader {
     /// Reads and verifies up to [`CHUNK_SIZE`] bytes of blocks. Returns `None` on any failure. The caller then
     /// makes a store request, which retries and classifies errors.
-    pub async fn read(&mut self, cache: &BlockCache, chunk: Chunk) -> Option<Bytes> {
+    pub(crate) async fn read(&mut self, cache: &BlockCache, chunk: Chunk) -> Option<Bytes> {
         let reservation = cache.memory().try_reserve(CHUNK_SIZE, 0)?;
         self.open.take_if(|open| open.key != chunk.object);
         if self.open.is_none() {

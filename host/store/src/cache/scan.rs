@@ -74,7 +74,7 @@ enum Source {
 }
 
 impl Scan {
-    pub fn new(cache: BlockCache, extents: VecDeque<Extent>) -> Scan {
+    pub(crate) fn new(cache: BlockCache, extents: VecDeque<Extent>) -> Scan {
         let len: u64 = extents.iter().map(|extent| extent.wanted.end - extent.wanted.start).sum();
         Scan {
             class: if len > REQUEST_SIZE { Class::Bulk } else { Class::Small },
@@ -89,7 +89,7 @@ impl Scan {
         }
     }
 
-    pub fn into_stream(self) -> BoxStream<'static, Result<Bytes, ReadError>> {
+    pub(crate) fn into_stream(self) -> BoxStream<'static, Result<Bytes, ReadError>> {
         stream::try_unfold(self, |mut scan| async move { Ok(scan.next().await?.map(|bytes| (bytes, scan))) })
             .boxed()
     }

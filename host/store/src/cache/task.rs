@@ -7,15 +7,15 @@ use tokio::task::JoinHandle;
 pub(super) struct Task<T>(JoinHandle<T>);
 
 impl<T: Send + 'static> Task<T> {
-    pub fn spawn(work: impl Future<Output = T> + Send + 'static) -> Task<T> {
+    pub(crate) fn spawn(work: impl Future<Output = T> + Send + 'static) -> Task<T> {
         Task(tokio::spawn(work))
     }
 
-    pub fn is_finished(&self) -> bool {
+    pub(crate) fn is_finished(&self) -> bool {
         self.0.is_finished()
     }
 
-    pub async fn join(mut self) -> T {
+    pub(crate) async fn join(mut self) -> T {
         match (&mut self.0).await {
             Ok(output) => output,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),

@@ -244,23 +244,23 @@ pub(crate) struct TestObject {
 }
 
 impl TestObject {
-    pub fn new(store: &Store) -> TestObject {
+    pub(crate) fn new(store: &Store) -> TestObject {
         let path = layout::probe(store.env().entropy.u128());
         TestObject { store: store.clone(), path, is_deleted: false }
     }
 
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    pub async fn create(&self) -> Result<PutResult, Error> {
+    pub(crate) async fn create(&self) -> Result<PutResult, Error> {
         count(&self.store.counters().puts);
         let payload = PutPayload::from_static(b"test");
         self.store.objects().put_opts(&self.path, payload, PutMode::Create.into()).await
     }
 
     /// For a caller that has deleted the object itself.
-    pub fn into_deleted(mut self) -> Path {
+    pub(crate) fn into_deleted(mut self) -> Path {
         self.is_deleted = true;
         self.path.clone()
     }

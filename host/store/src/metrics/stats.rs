@@ -50,11 +50,11 @@ pub(crate) struct Stats {
 }
 
 impl Stats {
-    pub fn count_hedge(&self, method: Method) {
+    pub(crate) fn count_hedge(&self, method: Method) {
         count(&self.hedges[method as usize]);
     }
 
-    pub fn hedges(&self, method: Method) -> u64 {
+    pub(crate) fn hedges(&self, method: Method) -> u64 {
         self.hedges[method as usize].load(Relaxed)
     }
 }

@@ -15,9 +15,12 @@ pub use checkpoints::CheckpointReader;
 pub use format::{Entry, Index};
 pub use inspect::Inspection;
 pub use pieces::read_pieces;
-pub use reader::{ReadError, read_checkpoint, read_index, read_range, read_run};
+pub use reader::{ReadError, read_checkpoint, read_index};
 pub use times::{Times, read_full_index, read_times};
 pub use writer::{Keys, Object, PutError, Writer, put};
+
+/// The concurrent requests of a call that reads many objects.
+const AT_ONCE: usize = 32;
 
 #[cfg(test)]
 mod object_test;

@@ -1,19 +1,19 @@
 //! Tests of data objects, caching, compaction and garbage collection under store faults.
 
+use super::reader::read_range;
 use super::*;
 use crate::cache::BlockCache;
 use crate::testing::{Fault, Faults, Gate, Op};
-use crate::{Kind, Store, collect, compact, layout};
+use crate::{Kind, Store, collect, layout};
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use headwater_node_env::Env;
 use headwater_node_env::sim::World;
-use headwater_node_metadata::{Epoch, NodeId, Position, Run, Session, StreamEpoch, StreamId};
+use headwater_node_metadata::{Epoch, NodeId, Piece, Position, Run, Session, StreamEpoch, StreamId};
 use object_store::ObjectStoreExt;
 use object_store::memory::InMemory;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
 
 const N1: Session = Session { node: NodeId(1), epoch: Epoch(100) };
 
@@ -223,43 +223,24 @@ async fn bad_sector_is_loss_while_writes_succeed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn small_runs_are_merged() {
-    let (store, sound, faults) = stores();
+async fn only_objects_without_references_are_collected() {
+    let (store, sound, _) = stores();
     let keys = Keys::new(N1, 7);
-    let all = text(100_000, 3);
-    let mut runs = Vec::new();
-    for (n, piece) in all.chunks(9_001).enumerate() {
-        let mut writer = Writer::new(7);
-        let start = Position(50 + n as u64 * 9_001);
-        writer.add(StreamId(9), StreamEpoch(1), Position(0), [text(500, n)], None, false);
-        writer.add(StreamId(1), StreamEpoch(1), start, [Bytes::copy_from_slice(piece)], None, false);
-        let object = writer.finish(&keys);
-        put(&store, &object).await.expect("stored");
-        runs.push(object.runs[1].run.expect("run"));
+    let objects = [(); 3].map(|()| object(&keys).0);
+    for object in &objects {
+        put(&store, object).await.expect("stored");
     }
-    let gate = Gate::default();
-    let turns = Semaphore::new(10);
-    let asked = faults.asked(Op::Get);
-    faults.add(Op::Get, "data/", Fault::Late(gate.clone()), 12);
-    let mut joining =
-        Box::pin(compact::concatenate(&store, &turns, &keys, StreamId(1), StreamEpoch(1), &runs));
-    assert!((&mut joining).now_or_never().is_none());
-    assert_eq!(faults.asked(Op::Get) - asked, 10, "concurrent reads match the number of permits");
-    gate.open();
-    let one = joining.await.expect("read");
-    put(&store, &one).await.expect("stored");
-    let run = one.runs[0].run.expect("run");
-    assert_eq!((run.start, run.end), (Position(50), Position(100_050)));
-    assert_eq!(whole(&store, &run, 50, 100_050).await.expect("read"), all);
 
-    runs.swap(0, 1);
-    assert!(compact::concatenate(&store, &turns, &keys, StreamId(1), StreamEpoch(1), &runs).await.is_err());
-    // Nothing refers to the old ones any more.
-    let orphans = collect::orphans(&sound, N1, |key| key == one.key).await.expect("listed");
-    assert_eq!(orphans.len(), 12);
+    let is_referenced = |key| key == objects[1].key;
+    let orphans = collect::orphans(&sound, N1, is_referenced).await.expect("listed");
+    assert_eq!(orphans, [objects[0].key, objects[2].key]);
     assert_eq!(collect::delete(&store.on_any_server(), &orphans).await, orphans);
-    assert!(collect::orphans(&sound, N1, |key| key == one.key).await.expect("listed").is_empty());
-    assert_eq!(whole(&store, &run, 50, 60).await.expect("read"), all[..10]);
+    assert_eq!(collect::orphans(&sound, N1, |_| false).await.expect("listed"), [objects[1].key]);
+}
+
+/// Reads a whole run, as compaction does.
+async fn read_run(store: &Store, run: &Run) -> Result<Bytes, ReadError> {
+    read_pieces(store, &[Piece::Run(*run)], 1 << 20).await.remove(0)
 }
 
 /// Cases: OBJ-01.
@@ -339,10 +320,7 @@ async fn unsupported_object_version_is_not_loss() {
     let (run, checkpoint) = object.runs[0].run.zip(object.runs[0].checkpoint).expect("both were written");
     assert_unsupported(whole(&store, &run, 0, 10).await, &object);
     assert_unsupported(read_checkpoint(&store, &checkpoint).await, &object);
-    let permits = Semaphore::new(1);
-    let keys = Keys::new(N1, 8);
-    let merged = compact::concatenate(&store, &permits, &keys, StreamId(1), StreamEpoch(1), &[run]).await;
-    assert_unsupported(merged, &object);
+    assert_unsupported(read_run(&store, &run).await, &object);
 }
 
 #[tokio::test(start_paused = true)]

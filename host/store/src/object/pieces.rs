@@ -1,7 +1,7 @@
 //! Reads many runs and checkpoints, with one request for neighbours in an object.
 
+use super::AT_ONCE;
 use super::reader::{ReadError, diagnose, get, unavailable};
-use crate::compact::AT_ONCE;
 use crate::format::checksum::crc32c;
 use crate::{Kind, Store};
 use bytes::Bytes;

@@ -65,7 +65,7 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(15);
 const INDEX_READ_SIZE: u64 = 64 << 10;
 
 /// Streams the bytes of `run` between `from` and `to` in verified chunks.
-pub fn read_range(
+pub(crate) fn read_range(
     store: &Store,
     run: &Run,
     from: Position,
@@ -160,11 +160,6 @@ pub(super) async fn read_index_from(store: &Store, key: ObjectKey, len: u64) -> 
 /// Reads and verifies a checkpoint. Reports loss only if it persists for several seconds.
 pub async fn read_checkpoint(store: &Store, checkpoint: &Checkpoint) -> Result<Bytes, ReadError> {
     read_whole(store, checkpoint.object, checkpoint.offset, checkpoint.len.into(), checkpoint.crc).await
-}
-
-/// Reads and verifies a whole run in one request. Confirms loss like [`read_checkpoint`].
-pub async fn read_run(store: &Store, run: &Run) -> Result<Bytes, ReadError> {
-    read_whole(store, run.object, run.offset, run.bytes(), run.crc).await
 }
 
 async fn read_whole(

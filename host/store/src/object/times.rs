@@ -2,11 +2,11 @@
 //!
 //! Times stay encoded in memory, where a slow stream of tiny records would otherwise take many times its size.
 
+use super::AT_ONCE;
 use super::ReadError;
 use super::format::Index;
 use super::reader::read_index_from;
 use crate::Store;
-use crate::compact::AT_ONCE;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use headwater_node_metadata::{ObjectKey, Position, Run};

@@ -27,7 +27,6 @@ pub mod seal;
 pub(crate) mod writer;
 
 pub use anchor::reaches;
-pub use counters::WalCounterSnapshot;
 pub use peek::peek;
 pub use writer::{Permit, Ticket, Wal};
 

@@ -37,11 +37,11 @@ pub(super) struct Lane {
 }
 
 impl Lane {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.records.is_empty()
     }
 
-    pub fn records(&self) -> impl Iterator<Item = &Record> {
+    pub(crate) fn records(&self) -> impl Iterator<Item = &Record> {
         self.records.iter().map(|(_, queued)| &queued.record)
     }
 
@@ -58,20 +58,20 @@ impl Lane {
 }
 
 impl Lanes {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.fast.is_empty() && self.slow.is_empty()
     }
 
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.fast.bytes + self.slow.bytes
     }
 
     /// Every record with a lower number has left.
-    pub fn oldest(&self) -> u64 {
+    pub(crate) fn oldest(&self) -> u64 {
         self.fast.oldest().min(self.slow.oldest()).min(self.submitted)
     }
 
-    pub fn push(&mut self, queued: QueuedRecord) {
+    pub(crate) fn push(&mut self, queued: QueuedRecord) {
         let stream = queued.record.stream;
         let size = queued.record.size();
         let lane = if size > SMALL || self.slow_streams.contains_key(&stream) {
@@ -87,7 +87,7 @@ impl Lanes {
     }
 
     /// Takes a group of up to `limit` bytes. Its first record may exceed that, and so may an overdue large one.
-    pub fn take(&mut self, limit: usize, includes_slow: bool) -> Vec<QueuedRecord> {
+    pub(crate) fn take(&mut self, limit: usize, includes_slow: bool) -> Vec<QueuedRecord> {
         let mut group = Vec::with_capacity(self.fast.records.len());
         let mut bytes = 0;
         while let Some((_, queued)) = self.fast.pop_if(|_, size| bytes == 0 || bytes + size <= limit) {
@@ -115,7 +115,7 @@ impl Lanes {
     }
 
     /// Removes all records.
-    pub fn clear(&mut self) -> Vec<QueuedRecord> {
+    pub(crate) fn clear(&mut self) -> Vec<QueuedRecord> {
         let Lanes { fast, slow, .. } =
             std::mem::replace(self, Lanes { submitted: self.submitted, ..Lanes::default() });
         fast.records.into_iter().chain(slow.records).map(|(_, queued)| queued).collect()

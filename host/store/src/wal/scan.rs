@@ -47,7 +47,7 @@ pub(super) struct Scan<'a> {
 }
 
 impl<'a> Scan<'a> {
-    pub fn new(store: &'a Store, session: Session, from: WalSeq) -> Self {
+    pub(crate) fn new(store: &'a Store, session: Session, from: WalSeq) -> Self {
         let reads = FuturesOrdered::new();
         Scan {
             store,
@@ -61,7 +61,7 @@ impl<'a> Scan<'a> {
     }
 
     /// Returns the next slot. Reads ahead no further than `wanted` slots, including that one.
-    pub async fn next(&mut self, wanted: u64) -> Result<Slot, StoreError> {
+    pub(crate) async fn next(&mut self, wanted: u64) -> Result<Slot, StoreError> {
         // The caller has the other half of the budget.
         let fitting = self.store.memory().recovery() / 2 / self.object_bytes.max(1);
         while (self.reads.len() as u64) < self.window.min(fitting).min(wanted).max(1) {

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// A write or a pause of the process that lasts this long is an outage.
-pub const STALL: Duration = Duration::from_secs(2);
+pub(crate) const STALL: Duration = Duration::from_secs(2);
 /// Cluster time that departs from the monotonic clock by this much between two samples has been set.
 const CLOCK_STEP: Duration = Duration::from_secs(1);
 /// Two nodes can differ by this much in cluster time, because errors of up to 2 s are not corrected.
@@ -15,7 +15,7 @@ const MAX_APPLIED: usize = 1 << 14;
 
 /// The condition of a session at one moment.
 #[derive(Clone, Copy)]
-pub struct Sample {
+pub(crate) struct Sample {
     /// Monotonic.
     pub now: Duration,
     /// Cluster time, if it is known.
@@ -29,7 +29,7 @@ pub struct Sample {
 }
 
 /// Times are monotonic.
-pub struct Outages {
+pub(crate) struct Outages {
     last: Sample,
     /// When the write in flight was first seen.
     writing_since: Duration,
@@ -45,7 +45,7 @@ pub struct Outages {
 
 impl Outages {
     /// Nothing is known about the time before `now`, at which the log ends at `index`.
-    pub fn new(now: Duration, index: u64) -> Outages {
+    pub(crate) fn new(now: Duration, index: u64) -> Outages {
         Outages {
             last: Sample { now, cluster_ms: None, index, is_down: false, writing: None },
             writing_since: now,
@@ -57,7 +57,7 @@ impl Outages {
     }
 
     /// Adds a sample. They must be taken more often than [`STALL`].
-    pub fn observe(&mut self, sample: Sample) {
+    pub(crate) fn observe(&mut self, sample: Sample) {
         let elapsed = sample.now.saturating_sub(self.last.now);
         if sample.writing.is_none() || sample.writing != self.last.writing {
             self.writing_since = sample.now;
@@ -76,7 +76,7 @@ impl Outages {
     }
 
     /// Remembers when the entries of the last sample were seen. Call it at a fixed rate, which bounds the memory.
-    pub fn record_index(&mut self) {
+    pub(crate) fn record_index(&mut self) {
         if self.applied.back().is_none_or(|(index, _)| *index < self.last.index) {
             if self.applied.len() == MAX_APPLIED {
                 self.applied.pop_front();
@@ -86,7 +86,7 @@ impl Outages {
     }
 
     /// How long a recorded timer had run at some time, and that time. Neither favours an early close.
-    pub fn progress(&self, timer: CloseTimer) -> (Duration, Duration) {
+    pub(crate) fn progress(&self, timer: CloseTimer) -> (Duration, Duration) {
         if timer.index <= self.available_index {
             return (Duration::ZERO, self.available_since);
         }

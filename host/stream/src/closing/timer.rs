@@ -12,7 +12,7 @@ const MARGIN_MS: i64 = 250;
 const OPEN_GRACE_MS: i64 = 500;
 
 /// Times are in monotonic milliseconds. They are signed, because a wait can be older than the process.
-pub struct Timer {
+pub(crate) struct Timer {
     limit_ms: i64,
     opened_ms: i64,
     started_ms: AtomicI64,
@@ -20,30 +20,30 @@ pub struct Timer {
 
 impl Timer {
     /// A timer whose wait begins at `now`.
-    pub fn new(seconds: u64, now: Duration) -> Timer {
+    pub(crate) fn new(seconds: u64, now: Duration) -> Timer {
         let limit_ms = millis(Duration::from_secs(seconds));
         Timer { limit_ms, opened_ms: millis(now), started_ms: AtomicI64::new(millis(now)) }
     }
 
     /// A timer whose stream is opened at `now`, and which had run for `waited` at the earlier time `at`.
-    pub fn resume(seconds: u64, now: Duration, waited: Duration, at: Duration) -> Timer {
+    pub(crate) fn resume(seconds: u64, now: Duration, waited: Duration, at: Duration) -> Timer {
         Timer { started_ms: AtomicI64::new(millis(at) - millis(waited)), ..Timer::new(seconds, now) }
     }
 
     /// Starts the wait again.
-    pub fn restart(&self, now: Duration) {
+    pub(crate) fn restart(&self, now: Duration) {
         self.started_ms.fetch_max(millis(now), Relaxed);
     }
 
     /// The time from which the stream may be closed, if the last outage has ended at `available_since`.
-    pub fn due(&self, available_since: Duration) -> Duration {
+    pub(crate) fn due(&self, available_since: Duration) -> Duration {
         let ends_ms =
             self.started_ms(available_since).saturating_add(self.limit_ms).saturating_add(MARGIN_MS);
         Duration::from_millis(ends_ms.max(self.opened_ms + OPEN_GRACE_MS).unsigned_abs())
     }
 
     /// What the next owner needs. `now` is `latest_ms` or earlier in cluster time.
-    pub fn renewal(&self, available_since: Duration, now: Duration, latest_ms: u64) -> Renewal {
+    pub(crate) fn renewal(&self, available_since: Duration, now: Duration, latest_ms: u64) -> Renewal {
         let waited_ms = (millis(now) - self.started_ms(available_since)).max(0).unsigned_abs();
         Renewal { started_ms: latest_ms.saturating_sub(waited_ms), recorded_ms: latest_ms }
     }

@@ -39,7 +39,7 @@ type Opening = watch::Receiver<Option<Result<(), StreamError>>>;
 
 /// The streams that are being opened.
 #[derive(Default)]
-pub struct Openers(Mutex<BTreeMap<StreamId, Opening>>);
+pub(crate) struct Openers(Mutex<BTreeMap<StreamId, Opening>>);
 
 /// Why a stream is opened.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -6,7 +6,7 @@
 use headwater_node_metadata::{Expiry, Retention, Stream};
 
 /// The expiry time in Unix milliseconds.
-pub fn expires_ms(expiry: Expiry, touched_ms: u64) -> Option<u64> {
+pub(crate) fn expires_ms(expiry: Expiry, touched_ms: u64) -> Option<u64> {
     match expiry {
         Expiry::Never => None,
         Expiry::Ttl(seconds) => Some(touched_ms.saturating_add(seconds.saturating_mul(1000))),
@@ -16,12 +16,12 @@ pub fn expires_ms(expiry: Expiry, touched_ms: u64) -> Option<u64> {
 
 /// The expiry time of a stream that is not open. A damaged stream does not expire while it awaits an
 /// operator.
-pub fn released_expires_ms(stream: &Stream) -> Option<u64> {
+pub(crate) fn released_expires_ms(stream: &Stream) -> Option<u64> {
     expires_ms(stream.expiry, recorded_touch(stream)).filter(|_| !stream.damaged)
 }
 
 /// Whether the expiry time has passed.
-pub fn has_expired(expiry: Expiry, touched_ms: u64, now_ms: u64) -> bool {
+pub(crate) fn has_expired(expiry: Expiry, touched_ms: u64, now_ms: u64) -> bool {
     expires_ms(expiry, touched_ms).is_some_and(|at| now_ms >= at)
 }
 
@@ -31,12 +31,12 @@ pub fn is_renewed_by_reads(expiry: Expiry) -> bool {
 }
 
 /// Whether expiry or retention depends on recorded timestamps, which other nodes evaluate.
-pub fn needs_cluster_time(expiry: Expiry, retention: Retention) -> bool {
+pub(crate) fn needs_cluster_time(expiry: Expiry, retention: Retention) -> bool {
     is_renewed_by_reads(expiry) || retention.age.is_some()
 }
 
 /// The last touch recorded in the metadata.
-pub fn recorded_touch(stream: &Stream) -> u64 {
+pub(crate) fn recorded_touch(stream: &Stream) -> u64 {
     stream.touched_ms.max(stream.created_ms)
 }
 

@@ -8,7 +8,7 @@ use headwater_node_metadata::{
 
 /// The next thing to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub(crate) enum Step {
     /// The view has no such stream.
     Absent,
     /// It is deleted and kept for its forks.
@@ -30,7 +30,7 @@ pub enum Step {
 }
 
 /// The session's next step towards serving the stream.
-pub fn next(view: &View, id: StreamId, session: Session) -> Step {
+pub(crate) fn next(view: &View, id: StreamId, session: Session) -> Step {
     let Some(stream) = view.stream(id) else { return Step::Absent };
     if stream.deleted {
         return Step::Deleted;
@@ -103,7 +103,7 @@ pub fn may_revive(view: &View, stream: &Stream, here: NodeId) -> bool {
 }
 
 /// The session that was chosen to reopen a stream, if `here` would be a valid owner too.
-pub fn replaceable_choice(view: &View, stream: &Stream, here: NodeId) -> Option<Session> {
+pub(crate) fn replaceable_choice(view: &View, stream: &Stream, here: NodeId) -> Option<Session> {
     let Ownership::Placed(chosen) = stream.ownership else { return None };
     // A doubtful node qualifies, because its broken link to the chosen node may be the reason for that grade.
     let is_valid_owner = view.node(here).is_some_and(|node| node.slots > 0 && !node.empties());
@@ -115,7 +115,7 @@ pub fn replaceable_choice(view: &View, stream: &Stream, here: NodeId) -> Option<
 }
 
 /// Whether placing a stream can only choose `here`, so that `Open` need not wait for the result.
-pub fn is_only_choice(view: &View, stream: &Stream, here: NodeId) -> bool {
+pub(crate) fn is_only_choice(view: &View, stream: &Stream, here: NodeId) -> bool {
     view.version() >= V16
         && stream.ownership == Ownership::Unplaced
         && stream.transfer.is_none()
@@ -125,7 +125,7 @@ pub fn is_only_choice(view: &View, stream: &Stream, here: NodeId) -> bool {
 }
 
 /// Whether a policy can neither choose another node than `here` nor refuse a stream.
-pub fn is_only_candidate(view: &View, here: NodeId) -> bool {
+pub(crate) fn is_only_candidate(view: &View, here: NodeId) -> bool {
     let candidates = view.registered_nodes().filter(|node| node.takes_streams()).map(|node| node.id);
     !view.is_enforced() && candidates.eq([here])
 }

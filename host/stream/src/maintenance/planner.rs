@@ -82,7 +82,7 @@ impl Planner {
     }
 
     /// Records that the runs of a merge, which ends at `end`, could not be read.
-    pub fn record_failure(&mut self, end: Position, is_loss: bool) {
+    pub(crate) fn record_failure(&mut self, end: Position, is_loss: bool) {
         let mark = if is_loss { &mut self.lost_until } else { &mut self.failed_until };
         *mark = end.max(*mark);
     }

@@ -50,7 +50,7 @@ pub(super) struct Unread<'a> {
 }
 
 impl Unread<'_> {
-    pub fn contains(&self, object: ObjectKey) -> bool {
+    pub(crate) fn contains(&self, object: ObjectKey) -> bool {
         self.lost.contains(&object) || self.skipped.contains(&object)
     }
 }

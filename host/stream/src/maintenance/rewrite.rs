@@ -11,15 +11,15 @@ use headwater_node_store::MemoryBudget;
 use headwater_node_store::object::{self, Object, ReadError, Times};
 
 /// Maximum pieces that a batch reads, which bounds the time to apply its command.
-pub const MAX_INPUTS: usize = 20_000;
+pub(crate) const MAX_INPUTS: usize = 20_000;
 /// Indexes that are read, or objects that are uploaded, at once.
-pub const CONCURRENCY: usize = 16;
+pub(crate) const CONCURRENCY: usize = 16;
 
 /// The bytes of a piece and their times, which are empty for a checkpoint and below cluster version 16.
-pub type Contents = (Bytes, Times);
+pub(crate) type Contents = (Bytes, Times);
 
 /// The remaining capacity of a batch. The last addition may exceed it.
-pub struct BatchCapacity {
+pub(crate) struct BatchCapacity {
     bytes: u64,
     inputs: usize,
     outputs: usize,
@@ -27,7 +27,7 @@ pub struct BatchCapacity {
 
 impl BatchCapacity {
     /// Takes half of the budget. The rest is for responses in flight and the last addition.
-    pub fn new(memory: MemoryBudget) -> BatchCapacity {
+    pub(crate) fn new(memory: MemoryBudget) -> BatchCapacity {
         BatchCapacity {
             bytes: OBJECT_BYTES.min(memory.rewrites() / 2),
             inputs: MAX_INPUTS,
@@ -36,13 +36,13 @@ impl BatchCapacity {
     }
 
     /// Accounts for one new piece that is made from `inputs` old ones.
-    pub fn add(&mut self, inputs: usize, bytes: u64) {
+    pub(crate) fn add(&mut self, inputs: usize, bytes: u64) {
         self.bytes = self.bytes.saturating_sub(bytes);
         self.inputs = self.inputs.saturating_sub(inputs);
         self.outputs = self.outputs.saturating_sub(1);
     }
 
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.bytes == 0 || self.inputs == 0 || self.outputs == 0
     }
 }

@@ -6,7 +6,7 @@ use headwater_node_metadata::Run;
 use std::ops::Range;
 
 /// Minimum number of runs to merge.
-pub const MIN_RUNS: usize = 16;
+pub(crate) const MIN_RUNS: usize = 16;
 /// Minimum in a window that has ended and so gets no more.
 const MIN_FINAL_RUNS: usize = 4;
 /// Upper bound of the smallest size class.
@@ -15,7 +15,7 @@ const SMALLEST_CLASS: u64 = 4 << 10;
 const CLASS_RATIO: u64 = 8;
 
 /// Yields disjoint sets to merge, so that a steady supply of small runs cannot starve the larger classes.
-pub fn merge_sets(runs: &[Run], largest: u64, is_final: bool) -> impl Iterator<Item = &[Run]> {
+pub(crate) fn merge_sets(runs: &[Run], largest: u64, is_final: bool) -> impl Iterator<Item = &[Run]> {
     // A fast stream would rewrite all of its data to save few runs.
     let bytes: u64 = runs.iter().map(Run::bytes).sum();
     let is_slow = runs.len() <= MIN_RUNS || bytes / (runs.len() as u64) < largest / CLASS_RATIO;

@@ -6,7 +6,7 @@ use headwater_node_metadata::{Position, Run, Stream, View};
 
 /// Part of one run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Piece {
+pub(crate) struct Piece {
     /// The run.
     pub run: Run,
     /// The first position to read.
@@ -17,7 +17,7 @@ pub struct Piece {
 
 /// Returns the pieces from `position` to `end`, stopping at a run boundary near `limit` bytes. Returns `None`
 /// if runs are missing because `view` and `stream` are from different times.
-pub fn pieces(
+pub(crate) fn pieces(
     view: &View,
     stream: &Stream,
     position: Position,
@@ -48,7 +48,7 @@ pub fn pieces(
 
 /// Returns the first position from `position` on whose run was written at or after `second`, or else the end. It
 /// looks at every run before that, because owners have different clocks.
-pub fn first_written_since(
+pub(crate) fn first_written_since(
     view: &View,
     stream: &Stream,
     position: Position,

@@ -30,7 +30,7 @@ pub trait Lease: Send + Sync + 'static {
 
 /// Earliest time for the next barrier attempt, in monotonic milliseconds.
 #[derive(Default)]
-pub struct NextBarrier(AtomicU64);
+pub(crate) struct NextBarrier(AtomicU64);
 
 impl Inner {
     /// Confirms that this session owned the stream at some point after the call began. Always fails while a

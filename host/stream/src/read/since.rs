@@ -19,7 +19,7 @@ const PAGE_BYTES: u64 = 16 << 20;
 impl Streams {
     /// Returns a position before which every record was accepted before `since_ms`, in Unix milliseconds. It
     /// is at most a second early if the times are stored, and the tail if no record is that new.
-    pub fn position_since(
+    pub(crate) fn position_since(
         &self,
         stream: StreamId,
         since_ms: u64,

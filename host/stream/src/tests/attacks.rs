@@ -125,7 +125,7 @@ async fn uncertain_release_blocks_appends_and_tail_claims() {
 }
 
 /// A lease with a fixed expiry.
-pub struct Until(pub Env, pub Duration);
+pub(crate) struct Until(pub Env, pub Duration);
 
 impl Lease for Until {
     fn holds(&self) -> bool {

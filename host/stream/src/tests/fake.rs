@@ -8,7 +8,7 @@ use futures_util::stream::{BoxStream, StreamExt};
 use headwater_node_env::BoxFuture;
 use headwater_node_env::sim::{Offsets, World};
 use headwater_node_metadata::*;
-pub use headwater_node_protocol::limits::READ;
+pub(crate) use headwater_node_protocol::limits::READ;
 use headwater_node_raft::{NoQuorum, NotArchived, ProposeError, Unavailable};
 use headwater_node_store::{Kind, Store, layout};
 use object_store::memory::InMemory;
@@ -23,7 +23,7 @@ use std::future::Future;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 /// The metadata and the store that processes share.
-pub struct Cluster {
+pub(crate) struct Cluster {
     world: World,
     state: Mutex<State>,
     view: Mutex<Arc<View>>,
@@ -34,14 +34,14 @@ pub struct Cluster {
 }
 
 /// One process: its session and its streams.
-pub struct Process {
+pub(crate) struct Process {
     pub session: Session,
     pub streams: Streams,
     pub log: Arc<FakeLog>,
     pub crash: Arc<Crash>,
 }
 
-pub fn settings() -> Settings {
+pub(crate) fn settings() -> Settings {
     Settings {
         idle_close: Duration::from_secs(3600),
         finished_close: Duration::from_secs(3600),
@@ -52,7 +52,7 @@ pub fn settings() -> Settings {
 }
 
 impl Cluster {
-    pub fn new() -> Arc<Cluster> {
+    pub(crate) fn new() -> Arc<Cluster> {
         let state = State::new();
         let view = Mutex::new(Arc::new(state.view()));
         Arc::new(Cluster {
@@ -66,7 +66,7 @@ impl Cluster {
     }
 
     /// Like [`Cluster::new`], at the newest cluster version.
-    pub fn latest() -> Arc<Cluster> {
+    pub(crate) fn latest() -> Arc<Cluster> {
         let cluster = Cluster::new();
         cluster.apply(&Entry::Upgrade(version::LATEST));
         cluster
@@ -81,37 +81,43 @@ impl Cluster {
         outcomes
     }
 
-    pub fn view(&self) -> Arc<View> {
+    pub(crate) fn view(&self) -> Arc<View> {
         self.view.lock().clone()
     }
 
-    pub fn env(&self) -> Env {
+    pub(crate) fn env(&self) -> Env {
         self.world.env("n")
     }
 
     /// The `Env` of a node.
-    pub fn env_of(&self, node: u64) -> Env {
+    pub(crate) fn env_of(&self, node: u64) -> Env {
         self.world.env(&format!("n{node}"))
     }
 
     /// Skews a node's wall clock.
-    pub fn set_clock(&self, node: u64, off_ms: i64) {
+    pub(crate) fn set_clock(&self, node: u64, off_ms: i64) {
         self.world.set_offsets(&format!("n{node}"), Offsets { wall_ms: off_ms, ..Offsets::default() });
     }
 
     /// Proposes as an operator would, through another session.
-    pub fn evict(&self, by: &Process, session: Session) {
+    pub(crate) fn evict(&self, by: &Process, session: Session) {
         let outcome = by.log.now(Command::Evict { session, silent: false });
         assert!(matches!(outcome, Outcome::Applied(_)), "{outcome:?}");
     }
 
     /// Starts a process: registers its session and starts its streams.
-    pub fn start(self: &Arc<Self>, node: u64, epoch: u64, settings: Settings, crash: Arc<Crash>) -> Process {
+    pub(crate) fn start(
+        self: &Arc<Self>,
+        node: u64,
+        epoch: u64,
+        settings: Settings,
+        crash: Arc<Crash>,
+    ) -> Process {
         self.start_with(node, epoch, settings, crash, None)
     }
 
     /// [`Cluster::start`] with a lease.
-    pub fn start_with(
+    pub(crate) fn start_with(
         self: &Arc<Self>,
         node: u64,
         epoch: u64,
@@ -168,24 +174,24 @@ impl Cluster {
     }
 
     /// Claims the store for a cluster, as a starting node does.
-    pub async fn claim(&self) {
+    pub(crate) async fn claim(&self) {
         let store = Store::from_object_store(self.objects.clone(), Kind::Memory, self.env());
         store.claim_cluster(1).await.expect("claimed");
     }
 
     /// Overwrites an object with something else.
-    pub async fn spoil(&self, key: &str) {
+    pub(crate) async fn spoil(&self, key: &str) {
         let spoiled = self.objects.put_opts(&Path::from(key), "spoiled".into(), PutOptions::default()).await;
         spoiled.expect("memory");
     }
 
     /// Changes the last byte of an object.
-    pub async fn damage(&self, key: &str) {
+    pub(crate) async fn damage(&self, key: &str) {
         self.damage_at(key, None).await;
     }
 
     /// Changes a byte of an object.
-    pub async fn damage_at(&self, key: &str, offset: Option<u64>) {
+    pub(crate) async fn damage_at(&self, key: &str, offset: Option<u64>) {
         let path = Path::from(key);
         let object = self
             .objects
@@ -202,19 +208,19 @@ impl Cluster {
     }
 
     /// Deletes an object.
-    pub async fn lose(&self, key: &Path) {
+    pub(crate) async fn lose(&self, key: &Path) {
         self.objects.delete(key).await.expect("memory");
     }
 
     /// Every key in the store.
-    pub async fn keys(&self) -> Vec<String> {
+    pub(crate) async fn keys(&self) -> Vec<String> {
         let all: Vec<_> = self.objects.list(None).collect().await;
         all.into_iter().map(|meta| meta.expect("memory").location.to_string()).collect()
     }
 }
 
 /// A process's handle to the metadata log.
-pub struct FakeLog {
+pub(crate) struct FakeLog {
     cluster: Arc<Cluster>,
     session: Session,
     number: AtomicU64,
@@ -234,7 +240,7 @@ pub struct FakeLog {
 
 impl FakeLog {
     /// Proposes and applies immediately.
-    pub fn now(&self, command: Command) -> Outcome {
+    pub(crate) fn now(&self, command: Command) -> Outcome {
         let number = self.number.fetch_add(1, Ordering::SeqCst) + 1;
         let batch = Batch { session: self.session, number, at_ms: 0, commands: vec![command] };
         self.cluster.apply(&Entry::Batch(batch)).remove(0)
@@ -251,12 +257,12 @@ impl FakeLog {
     }
 
     /// Freezes the process's view.
-    pub fn lag(&self) {
+    pub(crate) fn lag(&self) {
         *self.behind.lock() = Some(self.cluster.view());
     }
 
     /// The process learns that its session has ended.
-    pub fn hear(&self, why: RetiredBy) {
+    pub(crate) fn hear(&self, why: RetiredBy) {
         self.ended.send_replace(Some(why));
     }
 }
@@ -348,12 +354,12 @@ impl Log for FakeLog {
 }
 
 /// A deleter for a store without an archive.
-pub fn unarchived_deleter(log: Arc<dyn Log>, store: &Store) -> Deleter {
+pub(crate) fn unarchived_deleter(log: Arc<dyn Log>, store: &Store) -> Deleter {
     Deleter::new(log, store.clone(), |_| Box::pin(async { Ok(()) }))
 }
 
 /// Crashes a process at its nth external request, before or after the request takes effect.
-pub struct Crash {
+pub(crate) struct Crash {
     left: AtomicI64,
     done: bool,
     dead: watch::Sender<bool>,
@@ -366,11 +372,11 @@ pub struct Crash {
 }
 
 impl Crash {
-    pub fn never() -> Arc<Crash> {
+    pub(crate) fn never() -> Arc<Crash> {
         Crash::at(i64::MAX, false)
     }
 
-    pub fn at(request: i64, done: bool) -> Arc<Crash> {
+    pub(crate) fn at(request: i64, done: bool) -> Arc<Crash> {
         Arc::new(Crash {
             left: AtomicI64::new(request),
             done,
@@ -382,21 +388,21 @@ impl Crash {
     }
 
     /// Dies at the n-th request from now on.
-    pub fn die_after(&self, requests: i64) {
+    pub(crate) fn die_after(&self, requests: i64) {
         self.left.store(requests - 1, Ordering::SeqCst);
     }
 
     /// Dies now.
-    pub fn now(&self) {
+    pub(crate) fn now(&self) {
         self.left.store(0, Ordering::SeqCst);
         self.dead.send_replace(true);
     }
 
-    pub async fn died(&self) {
+    pub(crate) async fn died(&self) {
         let _ = self.dead.subscribe().wait_for(|dead| *dead).await;
     }
 
-    pub fn requests_left(&self) -> i64 {
+    pub(crate) fn requests_left(&self) -> i64 {
         self.left.load(Ordering::SeqCst)
     }
 
@@ -493,7 +499,7 @@ impl ObjectStore for Mortal {
     }
 }
 
-pub fn create(name: &str, body: &'static str) -> Create {
+pub(crate) fn create(name: &str, body: &'static str) -> Create {
     Create {
         name: name.into(),
         content_type: "text/plain".into(),
@@ -507,7 +513,7 @@ pub fn create(name: &str, body: &'static str) -> Create {
     }
 }
 
-pub fn text(body: &str) -> Append {
+pub(crate) fn text(body: &str) -> Append {
     Append {
         content_type: Some("text/plain".into()),
         body: Ok(Bytes::copy_from_slice(body.as_bytes())),
@@ -521,13 +527,13 @@ pub fn text(body: &str) -> Append {
 }
 
 /// A request to fork `source`, for [`Process::create`].
-pub fn forked(name: &str, source: &str, at: ReadFrom) -> Create {
+pub(crate) fn forked(name: &str, source: &str, at: ReadFrom) -> Create {
     let from = ForkFrom { source: source.into(), id: None, at, past: 0, inherits_content_type: true };
     Create { fork: Some(from), ..create(name, "") }
 }
 
 /// Reads a whole response body.
-pub async fn bytes_of(read: Read) -> Result<String, StreamError> {
+pub(crate) async fn bytes_of(read: Read) -> Result<String, StreamError> {
     let mut body = read.body;
     let mut all = Vec::new();
     while let Some(piece) = body.next().await {
@@ -538,7 +544,7 @@ pub async fn bytes_of(read: Read) -> Result<String, StreamError> {
 
 impl Process {
     /// Creates a stream. The source of a fork is resolved by name.
-    pub async fn create(&self, mut create: Create) -> Result<Created, StreamError> {
+    pub(crate) async fn create(&self, mut create: Create) -> Result<Created, StreamError> {
         if let Some(from) = &mut create.fork {
             from.id = self.log.view().stream_by_name(&from.source).map(|source| source.id);
         }
@@ -546,7 +552,7 @@ impl Process {
     }
 
     /// Creates a stream that must be new.
-    pub async fn new_stream(&self, name: &str, body: &'static str) -> StreamId {
+    pub(crate) async fn new_stream(&self, name: &str, body: &'static str) -> StreamId {
         match self.streams.create(create(name, body)).await {
             Ok(Created::New(info)) => info.id,
             other => panic!("{other:?}"),
@@ -554,7 +560,7 @@ impl Process {
     }
 
     /// Forks `source` at its tail. The fork must be new.
-    pub async fn new_fork(&self, name: &str, source: &str) -> StreamId {
+    pub(crate) async fn new_fork(&self, name: &str, source: &str) -> StreamId {
         match self.create(forked(name, source, ReadFrom::Now)).await {
             Ok(Created::New(info)) => info.id,
             other => panic!("{other:?}"),
@@ -562,7 +568,7 @@ impl Process {
     }
 
     /// Sets a node's slots. With 0, the other node of a pair reopens every released stream.
-    pub fn set_slots(&self, node: u64, slots: u32) {
+    pub(crate) fn set_slots(&self, node: u64, slots: u32) {
         self.log.now(Command::SetNode {
             node: NodeId(node),
             slots: Some(slots),
@@ -572,12 +578,12 @@ impl Process {
     }
 
     /// Appends text and expects success.
-    pub async fn put(&self, id: StreamId, body: &str) -> Position {
+    pub(crate) async fn put(&self, id: StreamId, body: &str) -> Position {
         self.streams.append(id, text(body), &|| {}).await.expect("an append").tail
     }
 
     /// Everything in the stream.
-    pub async fn all(&self, id: StreamId) -> String {
+    pub(crate) async fn all(&self, id: StreamId) -> String {
         let mut from = ReadFrom::Start;
         let mut all = String::new();
         loop {

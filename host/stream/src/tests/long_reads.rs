@@ -15,7 +15,12 @@ async fn commit(cluster: &Cluster, p: &Process, id: StreamId, end: Position) {
 }
 
 /// Commits each letter to its own object.
-pub async fn commit_letters(cluster: &Cluster, p: &Process, id: StreamId, letters: &str) -> Vec<ObjectKey> {
+pub(crate) async fn commit_letters(
+    cluster: &Cluster,
+    p: &Process,
+    id: StreamId,
+    letters: &str,
+) -> Vec<ObjectKey> {
     for letter in letters.chars() {
         commit(cluster, p, id, p.put(id, &letter.to_string()).await).await;
     }
@@ -28,7 +33,7 @@ fn take_spare_memory(p: &Process) -> Vec<Reservation> {
     (0..30).rev().flat_map(|bits| std::iter::from_fn(move || memory.try_reserve(1 << bits, 0))).collect()
 }
 
-pub async fn start() -> (Arc<Cluster>, Process, StreamId) {
+pub(crate) async fn start() -> (Arc<Cluster>, Process, StreamId) {
     let cluster = Cluster::new();
     let settings = Settings { tail_bytes: 0, compact_every: Duration::from_secs(30), ..settings() };
     let p = cluster.start(1, 100, settings, Crash::never());

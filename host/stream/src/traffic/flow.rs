@@ -27,7 +27,7 @@ pub struct Flow {
 
 /// The requests since the last sample.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Counts {
+pub(crate) struct Counts {
     pub appends: u64,
     pub bytes: u64,
     pub reads: u64,
@@ -35,7 +35,7 @@ pub struct Counts {
 
 /// The weights for the time since the last sample.
 #[derive(Clone, Copy)]
-pub struct Interval {
+pub(crate) struct Interval {
     appends: Weights,
     reads: Weights,
 }
@@ -59,7 +59,7 @@ impl Weights {
 }
 
 impl Interval {
-    pub fn new(elapsed: Duration) -> Interval {
+    pub(crate) fn new(elapsed: Duration) -> Interval {
         Interval {
             appends: Weights::new(elapsed, TRAFFIC_WINDOW),
             reads: Weights::new(elapsed, READS_WINDOW),
@@ -67,7 +67,7 @@ impl Interval {
     }
 
     /// The rates at the end of this interval.
-    pub fn advance(self, flow: Flow, counts: Counts) -> Flow {
+    pub(crate) fn advance(self, flow: Flow, counts: Counts) -> Flow {
         Flow {
             appends: self.appends.apply(flow.appends, counts.appends),
             bytes: self.appends.apply(flow.bytes, counts.bytes),
@@ -90,7 +90,7 @@ impl Flow {
 
 /// The append rates of an open stream, derived from its totals.
 #[derive(Default)]
-pub struct Meter {
+pub(crate) struct Meter {
     /// The appends and bytes at the last sample.
     totals: (u64, u64),
     flow: Flow,
@@ -98,14 +98,14 @@ pub struct Meter {
 
 impl Meter {
     /// The rates at the last sample, and what was appended since.
-    pub fn read(&self, (appends, bytes): (u64, u64)) -> (Flow, Counts) {
+    pub(crate) fn read(&self, (appends, bytes): (u64, u64)) -> (Flow, Counts) {
         let appends = appends.saturating_sub(self.totals.0);
         let bytes = bytes.saturating_sub(self.totals.1);
         (self.flow, Counts { appends, bytes, reads: 0 })
     }
 
     /// Ends an interval and returns its counts.
-    pub fn sample(&mut self, totals: (u64, u64), interval: Interval) -> Counts {
+    pub(crate) fn sample(&mut self, totals: (u64, u64), interval: Interval) -> Counts {
         let (flow, counts) = self.read(totals);
         let flow = Some(interval.advance(flow, counts)).filter(|flow| !flow.is_negligible());
         *self = Meter { totals, flow: flow.unwrap_or_default() };

@@ -3,14 +3,16 @@
 mod flow;
 mod table;
 
-pub use flow::{Counts, Flow, Interval, Meter, TRAFFIC_WINDOW};
-pub use table::{CountedReader, FlowKey, Table};
+pub(crate) use flow::{Counts, Interval, Meter};
+pub use flow::{Flow, TRAFFIC_WINDOW};
+pub(crate) use table::Table;
+pub use table::{CountedReader, FlowKey};
 
 use crate::Streams;
 use headwater_node_metadata::{NodeId, StreamId};
 
 /// Entries in the [`Table`] of a node. Its hash maps are then full at 7/8 of a power of two.
-pub const TABLE_CAPACITY: usize = 7 << 14;
+pub(crate) const TABLE_CAPACITY: usize = 7 << 14;
 /// Flows in a node's report, which must fit an RPC response.
 const MAX_REPORTED: usize = 100_000;
 

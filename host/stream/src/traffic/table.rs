@@ -18,7 +18,7 @@ struct Entry {
     counts: Counts,
 }
 
-pub struct Table {
+pub(crate) struct Table {
     shards: Vec<Mutex<HashMap<FlowKey, Entry>>>,
     shard_capacity: usize,
 }
@@ -30,7 +30,7 @@ pub struct CountedReader {
 }
 
 impl Table {
-    pub fn new(capacity: usize) -> Table {
+    pub(crate) fn new(capacity: usize) -> Table {
         Table { shards: (0..SHARDS).map(|_| Mutex::default()).collect(), shard_capacity: capacity / SHARDS }
     }
 
@@ -46,7 +46,7 @@ impl Table {
     }
 
     /// Adds rates as of the last sample, and counts since then.
-    pub fn add(&self, key: FlowKey, flow: Flow, counts: Counts) {
+    pub(crate) fn add(&self, key: FlowKey, flow: Flow, counts: Counts) {
         self.update(key, |entry| {
             entry.flow.appends += flow.appends;
             entry.flow.bytes += flow.bytes;
@@ -56,7 +56,7 @@ impl Table {
         });
     }
 
-    pub fn add_reader(self: &Arc<Table>, stream: StreamId) -> Option<CountedReader> {
+    pub(crate) fn add_reader(self: &Arc<Table>, stream: StreamId) -> Option<CountedReader> {
         self.update((stream, None), |entry| {
             entry.flow.readers += 1;
             entry.counts.reads += 1;
@@ -65,7 +65,7 @@ impl Table {
     }
 
     /// Ends an interval. A full shard forgets its quietest quarter, so that a busy newcomer finds room.
-    pub fn sample(&self, interval: Interval) {
+    pub(crate) fn sample(&self, interval: Interval) {
         for shard in &self.shards {
             let mut shard = shard.lock();
             shard.retain(|_, entry| {
@@ -87,7 +87,7 @@ impl Table {
     }
 
     /// The flows at the end of `interval`, in no particular order.
-    pub fn flows(&self, interval: Interval) -> Vec<(FlowKey, Flow)> {
+    pub(crate) fn flows(&self, interval: Interval) -> Vec<(FlowKey, Flow)> {
         let mut flows = Vec::new();
         for shard in &self.shards {
             flows.extend(shard.lock().iter().map(|(key, it)| (*key, interval.advance(it.flow, it.counts))));

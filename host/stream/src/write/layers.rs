@@ -26,7 +26,7 @@ struct Changes {
 
 /// The stored layers that a new one may build on, oldest first.
 #[derive(Clone, Debug, Default)]
-pub struct Layers(Vec<Layer>);
+pub(crate) struct Layers(Vec<Layer>);
 
 #[derive(Clone, Debug)]
 struct Layer {
@@ -36,7 +36,7 @@ struct Layer {
 }
 
 /// A checkpoint that is ready to be stored.
-pub struct NewLayer {
+pub(crate) struct NewLayer {
     pub bytes: Bytes,
     /// How many of the stored layers stay below it.
     pub kept: u8,
@@ -46,7 +46,7 @@ pub struct NewLayer {
 
 impl Layers {
     /// Decodes the checkpoints of a stream, oldest first, and returns its producer state.
-    pub fn decode(checkpoints: &[Bytes]) -> Result<(Writers, Layers), DecodeError> {
+    pub(crate) fn decode(checkpoints: &[Bytes]) -> Result<(Writers, Layers), DecodeError> {
         let mut writers = Writers::default();
         let mut layers = Layers::default();
         for (index, bytes) in checkpoints.iter().enumerate() {
@@ -62,7 +62,7 @@ impl Layers {
     }
 
     /// Encodes the next state.
-    pub fn next(mut self, writers: &Writers) -> NewLayer {
+    pub(crate) fn next(mut self, writers: &Writers) -> NewLayer {
         let bytes = loop {
             let Some(below) = self.0.last() else { break writers.encode() };
             let bytes = checkpoint::encode(CHANGES_VERSION, &Changes::between(&below.writers, writers));

@@ -20,7 +20,7 @@ const WAKE_BYTES: u64 = 1 << 20;
 
 /// Wakes the commit task.
 #[derive(Default)]
-pub struct CommitSignal {
+pub(crate) struct CommitSignal {
     wake: Notify,
     requested: AtomicBool,
     /// Bytes that became durable since the last commit began.
@@ -29,18 +29,18 @@ pub struct CommitSignal {
 
 impl CommitSignal {
     /// Requests an immediate commit.
-    pub fn request(&self) {
+    pub(crate) fn request(&self) {
         self.requested.store(true, Ordering::Release);
         self.wake.notify_one();
     }
 
     /// Whether a commit was requested since the last one began.
-    pub fn is_requested(&self) -> bool {
+    pub(crate) fn is_requested(&self) -> bool {
         self.requested.load(Ordering::Acquire)
     }
 
     /// Records newly durable bytes.
-    pub fn durable(&self, bytes: u64) {
+    pub(crate) fn durable(&self, bytes: u64) {
         let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         if before % WAKE_BYTES + bytes >= WAKE_BYTES || self.is_requested() {
             self.wake.notify_one();

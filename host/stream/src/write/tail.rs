@@ -136,7 +136,7 @@ impl Tail {
     }
 
     /// Whether an earlier request of the producer is still missing.
-    pub fn is_early(&self, producer: &Producer) -> bool {
+    pub(crate) fn is_early(&self, producer: &Producer) -> bool {
         !self.eof && self.check_producer(producer, 0).is_err_and(|rejection| may_be_early(&rejection))
     }
 
@@ -169,7 +169,7 @@ impl Tail {
 
 /// Whether the rejection could be caused by an earlier request of the producer, such as the first of an
 /// epoch, still being in flight.
-pub fn may_be_early(rejection: &StreamError) -> bool {
+pub(crate) fn may_be_early(rejection: &StreamError) -> bool {
     matches!(rejection, StreamError::ProducerGap { .. } | StreamError::ProducerStart)
 }
 

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 
 /// The streams of a session that are ahead of the metadata.
 #[derive(Default)]
-pub struct UncommittedEnds {
+pub(crate) struct UncommittedEnds {
     /// Ordered by name, so that a narrow interest scans few entries.
     streams: Mutex<BTreeMap<Key, Arc<OpenStream>>>,
     changed: Notify,
@@ -34,19 +34,19 @@ pub struct DurableEnd {
 
 impl UncommittedEnds {
     /// Records that the stream has a new durable record. Called before the append is acknowledged.
-    pub fn insert(&self, stream: &Arc<OpenStream>) {
+    pub(crate) fn insert(&self, stream: &Arc<OpenStream>) {
         if !stream.listed.swap(true, Ordering::AcqRel) {
             self.streams.lock().insert(key(stream), stream.clone());
         }
     }
 
     /// Wakes the listener of [`UncommittedEnds::changed`], once for a group of records.
-    pub fn notify(&self) {
+    pub(crate) fn notify(&self) {
         self.changed.notify_one();
     }
 
     /// Removes a stream that is no longer open. Its records are committed, or will be.
-    pub fn remove(&self, stream: &Arc<OpenStream>) {
+    pub(crate) fn remove(&self, stream: &Arc<OpenStream>) {
         let mut streams = self.streams.lock();
         if streams.get(&key(stream)).is_some_and(|current| Arc::ptr_eq(current, stream)) {
             streams.remove(&key(stream));
@@ -54,17 +54,17 @@ impl UncommittedEnds {
     }
 
     /// Resolves once a record has become durable since the previous notification.
-    pub async fn changed(&self) {
+    pub(crate) async fn changed(&self) {
         self.changed.notified().await;
     }
 
     /// Lists the uncommitted ends in name order.
-    pub fn list(&self) -> Vec<DurableEnd> {
+    pub(crate) fn list(&self) -> Vec<DurableEnd> {
         self.streams().iter().filter_map(|stream| end(stream)).collect()
     }
 
     /// Lists the streams with uncommitted records in name order.
-    pub fn streams(&self) -> Vec<Arc<OpenStream>> {
+    pub(crate) fn streams(&self) -> Vec<Arc<OpenStream>> {
         let mut streams = self.streams.lock();
         streams.retain(|_, stream| {
             // Clear the flag first, so that a record that becomes durable after the check re-adds its stream.
@@ -81,7 +81,7 @@ impl UncommittedEnds {
 
     /// Lists the uncommitted ends that match `interest`. A stream matched by both name and pattern may appear
     /// twice.
-    pub fn followed(&self, view: &View, interest: &Interest) -> Vec<DurableEnd> {
+    pub(crate) fn followed(&self, view: &View, interest: &Interest) -> Vec<DurableEnd> {
         let linked: Vec<Key> = view.linked(interest).map(|stream| (stream.name.clone(), stream.id)).collect();
         // Other spellings of the anchor can sort anywhere.
         let anchor = interest

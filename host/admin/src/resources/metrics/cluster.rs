@@ -5,7 +5,7 @@ use crate::{AdminState, set_aside};
 use headwater_node_metadata::{NodeId, View};
 use std::collections::BTreeSet;
 
-pub fn collect(scrape: &mut Scrape, state: &AdminState) {
+pub(crate) fn collect(scrape: &mut Scrape, state: &AdminState) {
     let view = state.metadata.view();
     for (name, help, value) in [
         ("headwater_cluster_version", "The cluster version, which an upgrade raises.", view.version().into()),

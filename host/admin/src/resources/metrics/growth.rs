@@ -3,7 +3,7 @@
 use super::Scrape;
 use crate::AdminState;
 
-pub fn collect(scrape: &mut Scrape, state: &AdminState) {
+pub(crate) fn collect(scrape: &mut Scrape, state: &AdminState) {
     let AdminState { env, metadata, controller, .. } = state;
     let view = metadata.view();
     let now = env.clock.monotonic();

@@ -23,7 +23,7 @@ use scrape::Scrape;
     operation_id = "metrics",
     responses((status = 200, body = String, description = "All metrics of this node.")),
 )]
-pub async fn get(LocalNode(state): LocalNode) -> Response<Body> {
+pub(crate) async fn get(LocalNode(state): LocalNode) -> Response<Body> {
     let mut scrape = Scrape::default();
     node::collect(&mut scrape, &state);
     cluster::collect(&mut scrape, &state);

@@ -6,7 +6,7 @@ use headwater_node_admin_api::Phase;
 use headwater_node_metadata::version;
 use headwater_node_raft::is_cut_off;
 
-pub fn collect(scrape: &mut Scrape, state: &AdminState) {
+pub(crate) fn collect(scrape: &mut Scrape, state: &AdminState) {
     process(scrape, state);
     raft(scrape, state);
 }

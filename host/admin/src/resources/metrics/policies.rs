@@ -5,7 +5,7 @@ use crate::AdminState;
 use crate::policy_status::without_effect;
 use headwater_node_policy::Cause;
 
-pub fn collect(scrape: &mut Scrape, state: &AdminState) {
+pub(crate) fn collect(scrape: &mut Scrape, state: &AdminState) {
     calls(scrape, state);
     stored(scrape, state);
     shadow(scrape, state);

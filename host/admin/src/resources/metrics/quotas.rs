@@ -3,7 +3,7 @@
 use super::Scrape;
 use crate::quota_scan::{Nearest, PrefixUse};
 
-pub fn collect(scrape: &mut Scrape, Nearest { count, prefixes }: Nearest) {
+pub(crate) fn collect(scrape: &mut Scrape, Nearest { count, prefixes }: Nearest) {
     let rows = Vec::from_iter(prefixes.into_iter().map(|row| PrefixUse { prefix: row.prefix + "/", ..row }));
     let help = "Prefixes with a quota. The other quota metrics cover the 100 that are nearest a limit.";
     scrape.gauge("headwater_quota_prefixes", help).set(count);

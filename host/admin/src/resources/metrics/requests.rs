@@ -3,7 +3,7 @@
 use super::Scrape;
 use crate::AdminState;
 
-pub fn collect(scrape: &mut Scrape, state: &AdminState) {
+pub(crate) fn collect(scrape: &mut Scrape, state: &AdminState) {
     let frontend = &state.frontend;
     scrape.fields("headwater_http", frontend.counters().described());
     let help = "Time from the request headers to the response headers, which for a long-poll includes its wait. \

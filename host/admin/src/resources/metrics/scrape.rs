@@ -15,7 +15,7 @@ const GAUGE_FIELDS: [&str; 4] = ["connections", "live_readers", "largest_group",
 
 /// Metric families in the order of their declaration.
 #[derive(Debug, Default)]
-pub struct Scrape(Vec<Family>);
+pub(crate) struct Scrape(Vec<Family>);
 
 #[derive(Debug)]
 struct Family {
@@ -26,7 +26,7 @@ struct Family {
 }
 
 #[derive(Debug)]
-pub enum Value {
+pub(crate) enum Value {
     Number(u64),
     Histogram(Box<HistogramSnapshot>),
 }
@@ -45,36 +45,36 @@ impl From<HistogramSnapshot> for Value {
 
 /// Adds series with values of type `T` to a family.
 #[must_use]
-pub struct Series<'a, T>(&'a mut Family, PhantomData<T>);
+pub(crate) struct Series<'a, T>(&'a mut Family, PhantomData<T>);
 
 impl<T: Into<Value>> Series<'_, T> {
     /// Sets the only series, which has no labels.
-    pub fn set(mut self, value: T) {
+    pub(crate) fn set(mut self, value: T) {
         self.add(&[], value);
     }
 
-    pub fn add(&mut self, labels: &[(&'static str, &str)], value: T) {
+    pub(crate) fn add(&mut self, labels: &[(&'static str, &str)], value: T) {
         let labels = labels.iter().map(|(name, value)| (*name, (*value).to_owned()));
         self.0.series.push((labels.collect(), value.into()));
     }
 }
 
 impl Scrape {
-    pub fn gauge(&mut self, name: &str, help: &'static str) -> Series<'_, u64> {
+    pub(crate) fn gauge(&mut self, name: &str, help: &'static str) -> Series<'_, u64> {
         self.family(name, help, MetricType::Gauge)
     }
 
-    pub fn counter(&mut self, name: &str, help: &'static str) -> Series<'_, u64> {
+    pub(crate) fn counter(&mut self, name: &str, help: &'static str) -> Series<'_, u64> {
         // The encoder appends the suffix.
         self.family(name.strip_suffix("_total").unwrap_or(name), help, MetricType::Counter)
     }
 
-    pub fn histogram(&mut self, name: &str, help: &'static str) -> Series<'_, HistogramSnapshot> {
+    pub(crate) fn histogram(&mut self, name: &str, help: &'static str) -> Series<'_, HistogramSnapshot> {
         self.family(name, help, MetricType::Histogram)
     }
 
     /// Adds one family for each field of a `counters!` struct.
-    pub fn fields(&mut self, prefix: &str, fields: Vec<(&str, &'static str, u64)>) {
+    pub(crate) fn fields(&mut self, prefix: &str, fields: Vec<(&str, &'static str, u64)>) {
         for (field, help, value) in fields {
             let kind = if GAUGE_FIELDS.contains(&field) { MetricType::Gauge } else { MetricType::Counter };
             self.family(&format!("{prefix}_{field}"), help, kind).set(value);
@@ -86,7 +86,7 @@ impl Scrape {
     }
 
     /// Encodes the text format 0.0.4.
-    pub fn into_text(self) -> String {
+    pub(crate) fn into_text(self) -> String {
         let mut registry = Registry::default();
         let mut text = String::new();
         registry.register_collector(Box::new(self));

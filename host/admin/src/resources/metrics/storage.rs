@@ -4,7 +4,7 @@ use super::Scrape;
 use crate::AdminState;
 use headwater_node_store::Store;
 
-pub fn collect(scrape: &mut Scrape, state: &AdminState) {
+pub(crate) fn collect(scrape: &mut Scrape, state: &AdminState) {
     store(scrape, "headwater_store", &state.stores.main);
     if let Some((_, wal_store)) = state.stores.separate() {
         store(scrape, "headwater_wal_store", wal_store);

@@ -18,7 +18,7 @@ const FAMILIES: [(&str, &str, Value); 5] = [
     ("plaintext_connections_total", "Incoming connections without TLS.", |it| it.plaintext_connections),
 ];
 
-pub fn collect(scrape: &mut Scrape, certificates: &[Arc<Certificate>]) {
+pub(crate) fn collect(scrape: &mut Scrape, certificates: &[Arc<Certificate>]) {
     let statuses: Vec<_> = certificates.iter().map(|certificate| certificate.status()).collect();
     for (name, help, value) in FAMILIES {
         let name = format!("headwater_tls_{name}");

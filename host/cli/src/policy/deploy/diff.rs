@@ -6,7 +6,7 @@ use similar::{Algorithm, capture_diff_slices, group_diff_ops};
 const CONTEXT: usize = 3;
 
 /// The removed and added lines after `-` and `+`, with their context. Empty if the lines are the same.
-pub fn diff(old: &str, new: &str) -> Vec<String> {
+pub(crate) fn diff(old: &str, new: &str) -> Vec<String> {
     let old = Vec::from_iter(old.lines());
     let new = Vec::from_iter(new.lines());
     let edits = capture_diff_slices(Algorithm::Myers, &old, &new);

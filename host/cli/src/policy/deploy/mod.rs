@@ -3,7 +3,7 @@
 mod diff;
 mod plan;
 
-pub use plan::Plan;
+pub(crate) use plan::Plan;
 
 use super::activate::{Activation, ActivationFlags, Responses, rehearse_and_activate};
 use super::files::{Source, check_rules, load};
@@ -24,7 +24,7 @@ use std::path::PathBuf;
 
 /// Arguments of `headwater policy deploy`.
 #[derive(Args, Clone, Debug)]
-pub struct DeployArgs {
+pub(crate) struct DeployArgs {
     /// A project directory, a component, `builtin:NAME`, or a .toml file of rules.
     path: PathBuf,
     /// Policy name. Defaults to the name that the component has in the cluster, else to the one that it declares.
@@ -64,7 +64,7 @@ struct Release {
     is_trusted: bool,
 }
 
-pub async fn run(client: &AdminClient, env: &Env, args: &DeployArgs, as_json: bool) -> Result<()> {
+pub(crate) async fn run(client: &AdminClient, env: &Env, args: &DeployArgs, as_json: bool) -> Result<()> {
     let mut report = Report::default();
     let result = deploy(client, env, args, &mut report, as_json).await;
     if as_json {

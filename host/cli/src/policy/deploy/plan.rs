@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 const MAX_EXAMPLES: usize = 5;
 
-pub struct Plan {
+pub(crate) struct Plan {
     /// The activation that it starts from.
     pub active_version: u64,
     active_mode: FailureMode,
@@ -22,7 +22,7 @@ pub struct Plan {
 
 impl Plan {
     /// `on_failure` is the mode that the cluster has chosen for the rehearsal.
-    pub fn text(&self, on_failure: Option<FailureMode>) -> String {
+    pub(crate) fn text(&self, on_failure: Option<FailureMode>) -> String {
         let mut lines = vec!["plan:".to_owned()];
         lines.extend(self.policy.clone());
         if let Some(mode) = on_failure.filter(|mode| *mode != self.active_mode) {

@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 #[derive(Args, Clone, Debug)]
-pub struct RunArgs {
+pub(crate) struct RunArgs {
     /// Name of the new stream, or its full URL.
     pub name: String,
     /// The command and its arguments.

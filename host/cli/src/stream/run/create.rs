@@ -16,7 +16,7 @@ const CONTENT_TYPE: &str = "text/plain; charset=utf-8";
 const MAX_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Creates the stream, which must not exist yet.
-pub async fn create_stream(env: &Env, stream: &Stream, args: &RunArgs) -> Result<()> {
+pub(crate) async fn create_stream(env: &Env, stream: &Stream, args: &RunArgs) -> Result<()> {
     let is_own = match stream.head().await {
         Ok(_) => false,
         Err(error) if error.kind() == ErrorKind::NotFound => create(env, stream, args).await?.unwrap_or(true),

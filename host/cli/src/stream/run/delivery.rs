@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, getpgid, getpgrp, getpid, kill_process};
 use std::collections::HashMap;
 use std::time::Duration;
 
-pub struct Delivery {
+pub(crate) struct Delivery {
     signal: Signal,
     /// Whether the signal came to the whole process group, whose members then have it already.
     has_reached_group: bool,
@@ -33,14 +33,14 @@ enum Turn {
 }
 
 impl Delivery {
-    pub fn new(signal: Signal, has_reached_group: bool, grace: Duration) -> Delivery {
+    pub(crate) fn new(signal: Signal, has_reached_group: bool, grace: Duration) -> Delivery {
         Delivery { signal, has_reached_group, grace, deadline: None, end: None, turns: HashMap::new() }
     }
 
     /// Signals the processes whose turn it is, and returns whether the delivery is complete.
     ///
     /// `command` is `None` once it has exited.
-    pub fn advance(&mut self, processes: &[Process], command: Option<Pid>, now: Duration) -> bool {
+    pub(crate) fn advance(&mut self, processes: &[Process], command: Option<Pid>, now: Duration) -> bool {
         for pid in self.take_due(processes, command, now) {
             send_signal(pid, self.signal, self.has_reached_group);
         }
@@ -87,7 +87,7 @@ impl Delivery {
 }
 
 /// Signals a process, unless it has received the signal with the process group.
-pub fn send_signal(pid: Pid, signal: Signal, has_reached_group: bool) {
+pub(crate) fn send_signal(pid: Pid, signal: Signal, has_reached_group: bool) {
     if has_reached_group && getpgid(Some(pid)) == Ok(getpgrp()) {
         return;
     }

@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A process that is stuck in the kernel can outlive SIGKILL.
 const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub struct Job {
+pub(crate) struct Job {
     env: Env,
     command: Pid,
     status: Option<WaitStatus>,
@@ -39,14 +39,14 @@ pub struct Job {
 }
 
 /// How a job ended.
-pub struct Outcome {
+pub(crate) struct Outcome {
     /// The command's exit status, as a shell reports it.
     pub status: u8,
     pub is_stopped: bool,
 }
 
 impl Outcome {
-    pub fn close_reason(&self) -> Option<CloseReason> {
+    pub(crate) fn close_reason(&self) -> Option<CloseReason> {
         if self.is_stopped {
             return Some(CloseReason::Stopped);
         }
@@ -55,7 +55,7 @@ impl Outcome {
 }
 
 impl Job {
-    pub fn start(env: &Env, command: Command, kill_after: Duration) -> io::Result<Job> {
+    pub(crate) fn start(env: &Env, command: Command, kill_after: Duration) -> io::Result<Job> {
         let exits = unix::signal(SignalKind::child())?;
         let unrelated = processes::ids(&processes::descendants(&[], &[]));
         processes::adopt_orphans();
@@ -75,7 +75,7 @@ impl Job {
     }
 
     /// Passes signals on until the command exits. If it was stopped or cancelled, also ends its descendants.
-    pub async fn wait(
+    pub(crate) async fn wait(
         mut self,
         stop: &Stop,
         mut received: mpsc::Receiver<Signal>,

@@ -18,7 +18,7 @@ const BUFFER_BYTES: usize = 8 << 20;
 /// Renewals also detect a close from elsewhere, so they are more frequent than the timer requires.
 const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub struct Log {
+pub(crate) struct Log {
     env: Env,
     shared: Arc<Shared>,
     outage_timeout: Duration,
@@ -38,7 +38,7 @@ struct Shared {
 
 impl Log {
     /// Creates the stream, which must not exist yet.
-    pub async fn create(env: &Env, stream: Stream, args: &RunArgs) -> Result<Log> {
+    pub(crate) async fn create(env: &Env, stream: Stream, args: &RunArgs) -> Result<Log> {
         let stream = stream.pinned();
         create_stream(env, &stream, args).await.context("cannot create the log")?;
         // A renewal needs what an append needs: an owner, and the token's permission.
@@ -57,12 +57,12 @@ impl Log {
     }
 
     /// Is cancelled when a client closes the stream.
-    pub fn cancellation(&self) -> CancellationToken {
+    pub(crate) fn cancellation(&self) -> CancellationToken {
         self.shared.cancellation.clone()
     }
 
     /// Queues output. If the buffer stays full for the outage timeout, drops output until it has room again.
-    pub async fn write(&mut self, data: &[u8]) {
+    pub(crate) async fn write(&mut self, data: &[u8]) {
         if data.is_empty() || self.shared.failure.get().is_some() {
             return;
         }
@@ -90,7 +90,7 @@ impl Log {
     }
 
     /// Stores the rest, and closes the stream. Fails if the log lacks output, or the job's ending.
-    pub async fn close(self, reason: Option<CloseReason>) -> Result<()> {
+    pub(crate) async fn close(self, reason: Option<CloseReason>) -> Result<()> {
         if let Err(error) = self.while_progressing(self.flush()).await? {
             // After other errors a close would fail too.
             if error.kind() == ErrorKind::QuotaExceeded {

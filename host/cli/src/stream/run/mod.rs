@@ -13,7 +13,7 @@ mod processes;
 mod sentinel;
 mod spawn;
 
-pub use args::RunArgs;
+pub(crate) use args::RunArgs;
 
 use super::signals::{self, STOP_TIMEOUT, Stop};
 use super::{connect, lifecycle};
@@ -37,7 +37,7 @@ use tokio::net::unix::pipe;
 /// How long the log may still take after a second signal.
 const FINAL_TIMEOUT: Duration = Duration::from_millis(500);
 
-pub async fn run(args: RunArgs, env: &Env) -> Result<ExitCode> {
+pub(crate) async fn run(args: RunArgs, env: &Env) -> Result<ExitCode> {
     // A blocked terminal must not hold up signals or renewals.
     headwater_node_env::stderr::start_queue();
     let token = args.node.credentials.token(env)?;

@@ -19,14 +19,14 @@ const LINGER: Duration = Duration::from_secs(1);
 const STDOUT_RETRY: Duration = Duration::from_millis(5);
 
 /// A handle to the task that copies the output.
-pub struct Output {
+pub(crate) struct Output {
     task: JoinHandle<io::Result<Log>>,
     ended: CancellationToken,
     stopped: CancellationToken,
 }
 
 impl Output {
-    pub fn start(env: &Env, pipe: pipe::Receiver, log: Log) -> Output {
+    pub(crate) fn start(env: &Env, pipe: pipe::Receiver, log: Log) -> Output {
         let ended = CancellationToken::new();
         let stopped = CancellationToken::new();
         let copier = Copier {
@@ -40,7 +40,7 @@ impl Output {
     }
 
     /// Copies the rest once the job has ended, and returns the log.
-    pub async fn finish(self, is_stopped: bool) -> Result<Log> {
+    pub(crate) async fn finish(self, is_stopped: bool) -> Result<Log> {
         self.ended.cancel();
         if is_stopped {
             self.stopped.cancel();

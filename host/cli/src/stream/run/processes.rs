@@ -4,7 +4,7 @@ use rustix::process::{Pid, getpid, test_kill_process};
 use std::collections::HashMap;
 
 /// Keeps a process among the descendants when its parent exits. Only Linux can do that.
-pub fn adopt_orphans() {
+pub(crate) fn adopt_orphans() {
     #[cfg(target_os = "linux")]
     let _ = rustix::process::set_child_subreaper(Some(getpid()));
 }
@@ -12,7 +12,7 @@ pub fn adopt_orphans() {
 /// The descendants that can be signalled, parents first. Leaves out `excluded` and their descendants.
 ///
 /// Those of `known` that have become orphans count as children, also where they cannot be adopted.
-pub fn descendants(excluded: &[Pid], known: &[Pid]) -> Vec<Process> {
+pub(crate) fn descendants(excluded: &[Pid], known: &[Pid]) -> Vec<Process> {
     let mut children: HashMap<Pid, Vec<Process>> = HashMap::new();
     let processes = if cfg!(target_os = "linux") { list_from_proc() } else { list_from_ps() };
     for mut process in processes {
@@ -34,11 +34,11 @@ pub fn descendants(excluded: &[Pid], known: &[Pid]) -> Vec<Process> {
     found
 }
 
-pub fn ids(processes: &[Process]) -> Vec<Pid> {
+pub(crate) fn ids(processes: &[Process]) -> Vec<Pid> {
     processes.iter().map(|process| process.id).collect()
 }
 
-pub struct Process {
+pub(crate) struct Process {
     pub id: Pid,
     pub parent: Pid,
 }

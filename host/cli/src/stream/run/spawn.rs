@@ -6,7 +6,7 @@ use std::process::{Child, Command};
 
 /// Consumes `command`, whose end of the pipe must be closed for the output to end.
 #[allow(unsafe_code, reason = "the hook makes one system call, which is safe after a fork")]
-pub fn spawn(mut command: Command) -> io::Result<Child> {
+pub(crate) fn spawn(mut command: Command) -> io::Result<Child> {
     let allows_huge_pages = parent_allows_huge_pages();
     let hook = move || {
         if allows_huge_pages {

@@ -16,7 +16,7 @@ const USUAL_HEADERS: usize = 5;
 
 /// What is known of a batch's memory from its head.
 #[derive(Clone, Copy)]
-pub struct Sizes {
+pub(crate) struct Sizes {
     /// What an entry takes in addition while it runs.
     running: usize,
     /// The most that one batch may have.
@@ -24,7 +24,7 @@ pub struct Sizes {
 }
 
 /// The memory of a parsed batch.
-pub struct Plan {
+pub(crate) struct Plan {
     pub bytes: usize,
     /// How many entries may run at once. Fewer than all only if they would exceed the limit together.
     pub max_running: usize,
@@ -32,19 +32,19 @@ pub struct Plan {
 
 impl Sizes {
     /// `headers` are those that every entry gets.
-    pub fn new(headers: &HeaderMap, limit: usize) -> Sizes {
+    pub(crate) fn new(headers: &HeaderMap, limit: usize) -> Sizes {
         Sizes { running: RUNNING_OVERHEAD + headers.values().map(header_size).sum::<usize>(), limit }
     }
 
     /// What an ordinary batch takes at most, without the cost of parsing it.
-    pub fn estimate(self, root: &str, body: &[u8]) -> usize {
+    pub(crate) fn estimate(self, root: &str, body: &[u8]) -> usize {
         let lines = memchr::memchr_iter(b'\n', body.trim_ascii()).take(MAX_BATCH_ENTRIES - 1).count() + 1;
         let entry = ENTRY_OVERHEAD + self.running + 2 * root.len() + USUAL_HEADERS * HEADER_OVERHEAD;
         (lines * entry + 2 * body.len()).min(self.limit)
     }
 
     /// Fails if not even one entry could run.
-    pub fn plan(self, entries: &[Entry]) -> Result<Plan, Problem> {
+    pub(crate) fn plan(self, entries: &[Entry]) -> Result<Plan, Problem> {
         let mut parsed = 0;
         for entry in entries {
             parsed += ENTRY_OVERHEAD + entry.name.len() + entry.path.as_str().len() + entry.body.len();

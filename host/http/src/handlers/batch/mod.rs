@@ -3,7 +3,7 @@
 //! Each entry passes through the frontend like the single request that it stands for, so no check exists twice.
 
 mod memory;
-pub mod order;
+pub(crate) mod order;
 
 use crate::access::{Credential, Gate};
 use crate::body::Body;
@@ -33,14 +33,14 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::coop::unconstrained;
 
 /// What follows the reserved segment.
-pub const PATH: &str = "appends";
+pub(crate) const PATH: &str = "appends";
 
 /// Whether a path is that of a batch, in its usual spelling.
-pub fn is_batch_path(path: &str) -> bool {
+pub(crate) fn is_batch_path(path: &str) -> bool {
     path.ends_with("/__ds/appends")
 }
 
-pub async fn handle(
+pub(crate) async fn handle(
     frontend: &Frontend,
     sender: Sender,
     head: &request::Parts,

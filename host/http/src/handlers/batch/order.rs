@@ -15,7 +15,7 @@ type Ahead = Option<Session>;
 
 /// An entry's ties to the previous and the next entry of its stream.
 #[derive(Default)]
-pub struct Link {
+pub(crate) struct Link {
     start: Option<oneshot::Receiver<Ahead>>,
     /// Cancelled once all earlier entries have finished.
     earlier: Option<CancellationToken>,
@@ -24,14 +24,14 @@ pub struct Link {
 }
 
 /// What the request of a running entry needs of its [`Link`]. Dropping it starts the next entry.
-pub struct Turn {
+pub(crate) struct Turn {
     ahead: Ahead,
     earlier: Option<CancellationToken>,
     start_next: Mutex<Option<oneshot::Sender<Ahead>>>,
 }
 
 /// Returns a link for each entry, given the names of their streams.
-pub fn link<'a>(names: impl Iterator<Item = &'a String>) -> Vec<Link> {
+pub(crate) fn link<'a>(names: impl Iterator<Item = &'a String>) -> Vec<Link> {
     let mut links: Vec<Link> = Vec::new();
     let mut latest = BTreeMap::new();
     for (index, name) in names.enumerate() {
@@ -51,7 +51,7 @@ pub fn link<'a>(names: impl Iterator<Item = &'a String>) -> Vec<Link> {
 
 impl Link {
     /// Returns `None` for the only entry of a stream.
-    pub async fn wait_to_start(&mut self) -> Option<Box<Turn>> {
+    pub(crate) async fn wait_to_start(&mut self) -> Option<Box<Turn>> {
         if self.start.is_none() && self.start_next.is_none() {
             return None;
         }
@@ -64,7 +64,7 @@ impl Link {
     }
 
     /// Waits for the earlier entries, so that the results are in order too.
-    pub async fn finish(self) {
+    pub(crate) async fn finish(self) {
         if let Some(earlier) = &self.earlier {
             earlier.cancelled().await;
         }
@@ -73,19 +73,19 @@ impl Link {
 
 impl Turn {
     /// Whether the entry can be appended in this session without overtaking an earlier one.
-    pub fn can_follow_in(&self, session: Session) -> bool {
+    pub(crate) fn can_follow_in(&self, session: Session) -> bool {
         self.ahead.is_none_or(|ahead| ahead == session)
     }
 
     /// Waits until all earlier entries have finished.
-    pub async fn wait_for_earlier(&self) {
+    pub(crate) async fn wait_for_earlier(&self) {
         if let Some(earlier) = &self.earlier {
             earlier.cancelled().await;
         }
     }
 
     /// Starts the next entry, because this one has its place in the WAL of `session`.
-    pub fn placed(&self, session: Session) {
+    pub(crate) fn placed(&self, session: Session) {
         self.start_next(Some(session));
     }
 

@@ -16,7 +16,7 @@ const INTERVAL_MS: u64 = 20_000;
 const JITTER_INTERVALS: u64 = 3600 * 1000 / INTERVAL_MS;
 
 /// The current interval number, or a later one if the client already has it, so that caches cannot loop.
-pub fn cursor(now_ms: u64, client: Option<u64>, random: u64) -> u64 {
+pub(crate) fn cursor(now_ms: u64, client: Option<u64>, random: u64) -> u64 {
     let interval = now_ms.saturating_sub(CURSOR_EPOCH_MS) / INTERVAL_MS;
     match client {
         Some(client) if client >= interval => client.saturating_add(1 + random % JITTER_INTERVALS),
@@ -25,7 +25,7 @@ pub fn cursor(now_ms: u64, client: Option<u64>, random: u64) -> u64 {
 }
 
 /// The response to a long-poll that saw nothing new, or the end.
-pub fn nothing_new(read: &Read, lineage: &Lineage, cursor: u64) -> Response<Body> {
+pub(crate) fn nothing_new(read: &Read, lineage: &Lineage, cursor: u64) -> Response<Body> {
     let mut response = response::empty(StatusCode::NO_CONTENT);
     let headers = response.headers_mut();
     headers.insert(names::NEXT_OFFSET, offset::header(lineage, read.next));
@@ -42,7 +42,7 @@ pub fn nothing_new(read: &Read, lineage: &Lineage, cursor: u64) -> Response<Body
 }
 
 /// Ends a long-poll at the client's own offset, without claiming that this is the tail.
-pub fn poll_again(offset: Token, cursor: u64) -> Response<Body> {
+pub(crate) fn poll_again(offset: Token, cursor: u64) -> Response<Body> {
     let mut response = response::empty(StatusCode::NO_CONTENT);
     let headers = response.headers_mut();
     let offset = HeaderValue::try_from(offset.to_string()).expect("an offset is a header value");
@@ -58,23 +58,23 @@ const RECONNECT_RATE: u64 = 1_000;
 const MIN_RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
 /// A random moment of a span.
-pub fn within(span: Duration, random: u64) -> Duration {
+pub(crate) fn within(span: Duration, random: u64) -> Duration {
     let micros = u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
     Duration::from_micros(random % micros.saturating_add(1))
 }
 
 /// A random delay that spreads the reconnects of `readers` clients.
-pub fn spread(readers: u64, random: u64) -> Duration {
+pub(crate) fn spread(readers: u64, random: u64) -> Duration {
     within(Duration::from_micros(readers.saturating_mul(1_000_000 / RECONNECT_RATE)), random)
 }
 
 /// The SSE `retry` field.
-pub fn retry(readers: u64, random: u64) -> String {
+pub(crate) fn retry(readers: u64, random: u64) -> String {
     format!("retry:{}\n\n", (MIN_RECONNECT_DELAY + spread(readers.max(RECONNECT_RATE), random)).as_millis())
 }
 
 /// Replaces a retryable error for an event source, which stops reconnecting after any status but 200.
-pub fn reconnect(retry: String) -> Response<Body> {
+pub(crate) fn reconnect(retry: String) -> Response<Body> {
     let mut response = Response::new(Body::Full(retry.into()));
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, response::EVENT_STREAM);

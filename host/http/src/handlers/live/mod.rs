@@ -3,7 +3,8 @@
 mod cursor;
 mod sse;
 
-pub use cursor::{cursor, poll_again, reconnect, retry};
+pub(crate) use cursor::poll_again;
+pub(crate) use cursor::{cursor, reconnect, retry};
 
 use super::data;
 use super::stream::{Failure, Handler};
@@ -40,7 +41,7 @@ enum Origin {
 
 impl Handler<'_> {
     /// GET with `live`. With an `owner`, this node relays the stream, and any `history` begins at the query's offset.
-    pub async fn tail(
+    pub(crate) async fn tail(
         &self,
         exchange: &mut Exchange,
         query: Query,

@@ -26,12 +26,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Approximate size of one read.
-pub const EVENTS: u64 = 256 << 10;
+pub(crate) const EVENTS: u64 = 256 << 10;
 /// The size of a read if there is memory for its frame, but none to keep a rest. Below [`MAX_PIECE`], so it is exact.
 const ONE_FRAME: u64 = 48 << 10;
 
 /// The state of one SSE response.
-pub struct Follower {
+pub(crate) struct Follower {
     encoder: Encoder,
     /// Where the response begins, until it has encoded a byte.
     start: Option<Position>,
@@ -66,7 +66,7 @@ enum Arrival {
 
 impl Follower {
     /// Begins with what was read already, and ends no later than the request's credential expires.
-    pub fn new(
+    pub(crate) fn new(
         shared: Arc<Shared>,
         mut reader: Reader,
         target: &Target,
@@ -112,7 +112,7 @@ impl Follower {
 
     /// The events as the body of a response. With `reports_start`, a control event first gives the offset at which
     /// they begin, because an event source cannot read headers.
-    pub fn into_body(self, reports_start: bool) -> Body {
+    pub(crate) fn into_body(self, reports_start: bool) -> Body {
         let mut opening = self.shared.retry();
         if reports_start {
             self.encoder
@@ -332,12 +332,12 @@ impl Follower {
 
 impl Shared {
     /// The SSE `retry` field that starts a response.
-    pub fn retry(&self) -> String {
+    pub(crate) fn retry(&self) -> String {
         cursor::retry(self.counters.live_readers.load(Relaxed), self.env.entropy.u64())
     }
 
     /// Staggers disconnects so that readers do not all reconnect at once.
-    pub async fn sent_away(&self) {
+    pub(crate) async fn sent_away(&self) {
         count(&self.counters.sent_away);
         let stay = cursor::spread(self.counters.live_readers.load(Relaxed), self.env.entropy.u64());
         let mut stop = self.stop.subscribe();

@@ -14,14 +14,14 @@ const DEFAULT_LEASE_MS: u64 = 30_000;
 /// Why a body was rejected.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Invalid(String);
+pub(crate) struct Invalid(String);
 
 fn invalid<T>(why: impl Into<String>) -> Result<T, Invalid> {
     Err(Invalid(why.into()))
 }
 
 /// The requested configuration of a subscription.
-pub struct SubscriptionSpec {
+pub(crate) struct SubscriptionSpec {
     /// What it follows.
     pub interest: Interest,
     /// How wakes are delivered.
@@ -51,7 +51,7 @@ struct Webhook {
 }
 
 /// The subscription that a body describes; its paths are below `root`.
-pub fn subscription(root: &str, body: &[u8]) -> Result<SubscriptionSpec, Invalid> {
+pub(crate) fn subscription(root: &str, body: &[u8]) -> Result<SubscriptionSpec, Invalid> {
     let create: Create = read(body)?;
     let wake_stream = create.wake_stream.as_deref().map(plain).filter(|path| !path.is_empty());
     let delivery = match (create.kind.as_str(), create.webhook, wake_stream) {
@@ -104,7 +104,7 @@ fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> R
 }
 
 /// The change that the body of a `PATCH` describes.
-pub fn change(body: &[u8]) -> Result<SubscriptionChange, Invalid> {
+pub(crate) fn change(body: &[u8]) -> Result<SubscriptionChange, Invalid> {
     let given: Change = read(body)?;
     let description = given.description.map(|description| match description {
         Some(text) => DescriptionChange::Set(text.into()),
@@ -136,7 +136,7 @@ fn callback_origin(text: &str) -> Result<Origin, Invalid> {
 }
 
 /// The paths of streams that a subscription shall follow, too.
-pub fn streams(body: &[u8]) -> Result<BTreeSet<Arc<str>>, Invalid> {
+pub(crate) fn streams(body: &[u8]) -> Result<BTreeSet<Arc<str>>, Invalid> {
     #[derive(Deserialize)]
     struct Streams {
         streams: Vec<String>,
@@ -145,7 +145,7 @@ pub fn streams(body: &[u8]) -> Result<BTreeSet<Arc<str>>, Invalid> {
 }
 
 /// The name of a worker that claims a wake.
-pub fn worker(body: &[u8]) -> Result<Arc<str>, Invalid> {
+pub(crate) fn worker(body: &[u8]) -> Result<Arc<str>, Invalid> {
     #[derive(Deserialize)]
     struct Claim {
         worker: String,
@@ -171,7 +171,7 @@ struct Ack {
 }
 
 /// Parses an acknowledgement. A release acknowledges nothing.
-pub fn ack(body: &[u8], released: bool) -> Result<AckRequest, Invalid> {
+pub(crate) fn ack(body: &[u8], released: bool) -> Result<AckRequest, Invalid> {
     let given: Acks = read(body)?;
     let mut acks = if released { Vec::new() } else { given.acks };
     // A worker written for the reference servers sends their start offset for a stream that it has not read.
@@ -185,7 +185,7 @@ pub fn ack(body: &[u8], released: bool) -> Result<AckRequest, Invalid> {
 }
 
 /// A path below the root, without the slash that some put before it.
-pub fn plain(path: &str) -> &str {
+pub(crate) fn plain(path: &str) -> &str {
     path.trim_start_matches('/')
 }
 

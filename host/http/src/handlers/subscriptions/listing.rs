@@ -12,12 +12,12 @@ use serde_json::json;
 use std::time::Duration;
 
 /// What follows the reserved segment.
-pub const PATH: &str = "subscriptions";
+pub(crate) const PATH: &str = "subscriptions";
 const PAGE_SIZE: usize = 100;
 const ID_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
 /// `grant` is `None` on a node that needs no credentials.
-pub async fn list(
+pub(crate) async fn list(
     shared: &Shared,
     grant: Option<&Grant>,
     root: &str,

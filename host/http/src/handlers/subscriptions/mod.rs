@@ -2,9 +2,9 @@
 //!
 //! Errors use the protocol's format, `{"error":{"code":…}}`.
 
-pub mod body;
-pub mod listing;
-pub mod path;
+pub(crate) mod body;
+pub(crate) mod listing;
+pub(crate) mod path;
 
 use crate::body::Body;
 use crate::error::{Problem, hide_store_error};
@@ -104,7 +104,7 @@ impl From<RequestError> for Error {
 }
 
 /// One request to a reserved path.
-pub struct Reserved<'a> {
+pub(crate) struct Reserved<'a> {
     pub shared: &'a Arc<Shared>,
     pub head: &'a request::Parts,
     pub root: &'a str,
@@ -124,7 +124,11 @@ impl Reserved<'_> {
     }
 
     /// Handles the request.
-    pub async fn handle(&self, rest: &str, exchange: &mut Exchange) -> Result<Response<Body>, Problem> {
+    pub(crate) async fn handle(
+        &self,
+        rest: &str,
+        exchange: &mut Exchange,
+    ) -> Result<Response<Body>, Problem> {
         let Some(resource) = Resource::read(rest) else {
             let text = "no such route: those below __ds/ are appends, jwks.json, renew, signed-urls, streams, \
                         subscriptions/{id}, trim and usage";

@@ -7,7 +7,7 @@ use percent_encoding::percent_decode_str;
 
 /// The resource that a reserved path names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Resource {
+pub(crate) enum Resource {
     /// The key set.
     Keys,
     /// A subscription.
@@ -22,7 +22,7 @@ pub enum Resource {
 
 /// What the worker of a subscription may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Action {
+pub(crate) enum Action {
     /// Respond to a webhook.
     Callback,
     /// Take a wake.
@@ -34,7 +34,7 @@ pub enum Action {
 }
 
 /// A path with the reserved segment: the root with its slash, and what follows.
-pub fn split(path: &str) -> Option<(&str, &str)> {
+pub(crate) fn split(path: &str) -> Option<(&str, &str)> {
     let mut begin = 0;
     for segment in path.split('/') {
         if segment == RESERVED_SEGMENT {
@@ -48,7 +48,7 @@ pub fn split(path: &str) -> Option<(&str, &str)> {
 
 impl Resource {
     /// Reads what follows the reserved segment.
-    pub fn read(rest: &str) -> Option<Resource> {
+    pub(crate) fn read(rest: &str) -> Option<Resource> {
         if rest == "jwks.json" {
             return Some(Resource::Keys);
         }

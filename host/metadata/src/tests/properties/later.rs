@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::access::{AccessCommand, TokenId, UrlKey};
+use crate::closing::CommitExtension;
 use crate::decision::PlacementCause;
 use crate::erasure::{Checked, Erased, ErasureCommand, MIN_DEADLINE, Remnant};
 use crate::health::{Evidence, Grade};

@@ -15,7 +15,7 @@ mod table;
 mod tests;
 
 pub use class::{ClassDecision, ClassKey, RequestClass, RouteVerdict};
-pub use names::Names;
+pub(crate) use names::Names;
 pub use network::Network;
 pub use report::{ClassFilter, ClassReport, RECENT_REQUESTS};
 pub(crate) use shadow::ShadowClasses;

@@ -24,7 +24,7 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    pub fn new() -> Slots {
+    pub(crate) fn new() -> Slots {
         Slots { slots: vec![Slot::default(); ADMITTED_SLOTS + REJECTED_SLOTS], bytes: 0 }
     }
 
@@ -32,7 +32,7 @@ impl Slots {
     ///
     /// The n-th request of a period takes its slot with a chance of 1/n, so all are equally likely to keep it.
     /// Otherwise, a burst would hide the requests that follow it.
-    pub fn claim(&mut self, now: u64, fingerprint: u64, is_rejection: bool) -> Option<usize> {
+    pub(crate) fn claim(&mut self, now: u64, fingerprint: u64, is_rejection: bool) -> Option<usize> {
         let index = if is_rejection {
             ADMITTED_SLOTS + fingerprint as usize % REJECTED_SLOTS
         } else {
@@ -55,7 +55,7 @@ impl Slots {
     }
 
     /// Leaves the slot empty if the memory is used up, which takes long names or headers in most slots.
-    pub fn fill(&mut self, index: usize, decision: ClassDecision) {
+    pub(crate) fn fill(&mut self, index: usize, decision: ClassDecision) {
         let slot = &mut self.slots[index];
         self.bytes -= slot.decision.take().map_or(0, |old| old.heap_bytes());
 
@@ -65,7 +65,7 @@ impl Slots {
         }
     }
 
-    pub fn decisions(&self) -> impl Iterator<Item = &ClassDecision> {
+    pub(crate) fn decisions(&self) -> impl Iterator<Item = &ClassDecision> {
         self.slots.iter().filter_map(|slot| slot.decision.as_ref())
     }
 }

@@ -26,7 +26,7 @@ pub(super) struct Identity<'a> {
 }
 
 impl<'a> Identity<'a> {
-    pub fn of(operation: Operation, request: &'a dyn RequestSource) -> Identity<'a> {
+    pub(crate) fn of(operation: Operation, request: &'a dyn RequestSource) -> Identity<'a> {
         let name = recorded_name(request.path());
         let client = request.client();
         let fingerprint =
@@ -47,16 +47,16 @@ pub(super) struct Table<V> {
 }
 
 impl<V: Verdict> Table<V> {
-    pub fn new(max_bytes: usize) -> Table<V> {
+    pub(crate) fn new(max_bytes: usize) -> Table<V> {
         Table { classes: Vec::new(), index: BTreeMap::new(), bytes: 0, max_bytes, activation: 0 }
     }
 
-    pub fn classes(&self) -> &[RequestClass<V>] {
+    pub(crate) fn classes(&self) -> &[RequestClass<V>] {
         &self.classes
     }
 
     /// Counts a request in its class.
-    pub fn record(
+    pub(crate) fn record(
         &mut self,
         now: u64,
         identity: &Identity<'_>,
@@ -91,7 +91,7 @@ impl<V: Verdict> Table<V> {
     }
 
     /// The position of the class of a request.
-    pub fn find(&self, identity: &Identity<'_>) -> Option<usize> {
+    pub(crate) fn find(&self, identity: &Identity<'_>) -> Option<usize> {
         self.index.get(&identity.fingerprint).copied().or_else(|| self.find_merged(identity))
     }
 

@@ -15,7 +15,7 @@ const LOCAL_SETTINGS: [&str; 7] =
 
 /// Why a start waits, and for how long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Hold {
+pub(crate) struct Hold {
     /// The starts with the same settings that have failed.
     pub failures: usize,
     /// The rest of the delay.

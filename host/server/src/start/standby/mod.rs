@@ -12,10 +12,11 @@ mod presence;
 mod responder;
 mod watch;
 
-pub use hold::Hold;
-pub use presence::is_answered;
-pub use responder::Responder;
-pub use watch::{Vacancy, wait};
+pub(crate) use hold::Hold;
+pub(crate) use presence::is_answered;
+pub(crate) use responder::Responder;
+pub(crate) use watch::Vacancy;
+pub(crate) use watch::wait;
 
 use crate::Settings;
 use headwater_node_metadata::Epoch;
@@ -23,12 +24,12 @@ use headwater_node_restore::starts::{StartRecord, Starts};
 use std::fmt::Display;
 
 /// Whether a process with these settings stands by once it is replaced.
-pub fn is_enabled(settings: &Settings) -> bool {
+pub(crate) fn is_enabled(settings: &Settings) -> bool {
     settings.mode().is_container() && !settings.cluster.no_rejoin
 }
 
 /// Logs why another process serves instead of this one. With `--single`, that is what a deployment looks like.
-pub fn log_replacement(settings: &Settings, cause: impl Display) {
+pub(crate) fn log_replacement(settings: &Settings, cause: impl Display) {
     if is_enabled(settings) {
         tracing::info!("no longer serving: {cause}");
     } else {
@@ -38,7 +39,7 @@ pub fn log_replacement(settings: &Settings, cause: impl Display) {
 
 /// What a process remembers from one attempt to the next.
 #[derive(Default)]
-pub struct History {
+pub(crate) struct History {
     /// The responder of the current attempt.
     pub responder: Option<Responder>,
     /// The nonce of the last attempt that was replaced.
@@ -59,22 +60,22 @@ pub struct History {
 
 impl History {
     /// Whether this process is still a fresh start, whose settings win over those of all others.
-    pub fn is_fresh(&self) -> bool {
+    pub(crate) fn is_fresh(&self) -> bool {
         !self.has_served() && !self.is_overtaken
     }
 
     /// Whether an earlier attempt has served.
-    pub fn has_served(&self) -> bool {
+    pub(crate) fn has_served(&self) -> bool {
         self.served.is_some()
     }
 
     /// Whether the next attempt is a new start. One that follows a failed attempt, a hold or a vacancy is not held.
-    pub fn may_be_held(&self) -> bool {
+    pub(crate) fn may_be_held(&self) -> bool {
         !self.is_under_way
     }
 
     /// Takes over what the attempt has learnt, before the next one.
-    pub fn end_attempt(&mut self) {
+    pub(crate) fn end_attempt(&mut self) {
         if let Some(responder) = self.responder.take() {
             self.is_under_way = true;
             self.served = self.served.or(responder.served_nonce());
@@ -83,7 +84,7 @@ impl History {
     }
 
     /// The deployment whose credentials limit those of this process.
-    pub fn find_successor<'a>(&self, starts: &'a Starts) -> Option<&'a StartRecord> {
+    pub(crate) fn find_successor<'a>(&self, starts: &'a Starts) -> Option<&'a StartRecord> {
         starts
             .last_deployment()
             .filter(|last| !self.is_fresh() && Some(last.declaration.process) != self.served)

@@ -12,7 +12,7 @@ const MAX_SILENCE: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Whether a process that starts or serves answers a new probe.
-pub async fn is_answered(store: &Store) -> Result<bool, StoreError> {
+pub(crate) async fn is_answered(store: &Store) -> Result<bool, StoreError> {
     let env = store.env();
     let before = Answer::read(store).await?;
     Probe::replacing(Probe::read(store).await?, env.entropy.u128()).write(store).await?;
@@ -45,7 +45,7 @@ pub(super) struct Search {
 
 impl Search {
     /// Writes `own` only if silence after the stored probe would prove nothing.
-    pub async fn begin(store: &Store, own: Probe) -> Result<Search, StoreError> {
+    pub(crate) async fn begin(store: &Store, own: Probe) -> Result<Search, StoreError> {
         let env = store.env();
         let starts = Starts::read(store).await?;
         let probe = Probe::read(store).await?;
@@ -65,7 +65,7 @@ impl Search {
         Ok(Search { answer, probed_ms, deadline })
     }
 
-    pub async fn poll(&self, store: &Store) -> Result<Presence, StoreError> {
+    pub(crate) async fn poll(&self, store: &Store) -> Result<Presence, StoreError> {
         let is_overdue = store.env().clock.monotonic() >= self.deadline;
         let probed_ms = Probe::read(store).await?.and_then(|probe| probe.time_ms);
 

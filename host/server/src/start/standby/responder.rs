@@ -36,7 +36,7 @@ const EXPECTED_FAILURES: u32 = 2;
 
 /// Speaks for one attempt. Cheap to clone.
 #[derive(Clone)]
-pub struct Responder(Arc<Inner>);
+pub(crate) struct Responder(Arc<Inner>);
 
 struct Inner {
     store: Store,
@@ -61,7 +61,12 @@ struct Declared {
 }
 
 impl Responder {
-    pub fn new(store: Store, settings: &Settings, credentials: &Credentials, is_return: bool) -> Responder {
+    pub(crate) fn new(
+        store: Store,
+        settings: &Settings,
+        credentials: &Credentials,
+        is_return: bool,
+    ) -> Responder {
         let grants = credentials.grants(settings);
         Responder(Arc::new(Inner {
             store,
@@ -76,7 +81,7 @@ impl Responder {
     }
 
     /// Reads the earlier records. Returns a hold if starts like this one keep failing, and another process may serve.
-    pub async fn read_records(&self) -> Result<Option<Hold>, StoreError> {
+    pub(crate) async fn read_records(&self) -> Result<Option<Hold>, StoreError> {
         let store = &self.0.store;
         let starts = retry(store.env(), || Starts::read(store)).await?;
         let starts = self.0.earlier.get_or_init(|| starts);
@@ -90,7 +95,7 @@ impl Responder {
     }
 
     /// Promises to answer from now on. Must precede whatever replaces the previous process.
-    pub async fn declare(
+    pub(crate) async fn declare(
         &self,
         declaration: Declaration,
         has_predecessor: bool,
@@ -147,12 +152,12 @@ impl Responder {
     }
 
     /// Notes that the restore is done.
-    pub fn note_progress(&self) {
+    pub(crate) fn note_progress(&self) {
         self.update(|declared| declared.stage_began = self.now());
     }
 
     /// Tells the standbys which credentials are in force. The first session must not serve before.
-    pub async fn before_serving(&self, parts: &Arc<Components>, epoch: Epoch) {
+    pub(crate) async fn before_serving(&self, parts: &Arc<Components>, epoch: Epoch) {
         if self.0.node.set(Arc::downgrade(parts)).is_err() {
             return;
         }
@@ -170,7 +175,7 @@ impl Responder {
     }
 
     /// Records that the start has succeeded, once the node has the vote and has recovered the streams.
-    pub async fn complete(self, parts: Arc<Components>) {
+    pub(crate) async fn complete(self, parts: Arc<Components>) {
         let recovered = parts.metadata.wait_for(|view| view.unrecovered().next().is_none());
         parts.env.timeout(RECOVERY_TIMEOUT, recovered).await;
         while !parts.metadata.is_sole_voter() || !self.record_success().await {
@@ -179,7 +184,7 @@ impl Responder {
     }
 
     /// Marks the start as complete if it has served, and updates its keys. Returns false if that write fails.
-    pub async fn record_success(&self) -> bool {
+    pub(crate) async fn record_success(&self) -> bool {
         let Some(Declared { record: stored, .. }) = self.declared() else { return true };
         let mut record = StartRecord { is_complete: true, ..stored.clone() };
         if let Some(file) = &self.0.key_file {
@@ -197,7 +202,7 @@ impl Responder {
     }
 
     /// Tells a standby that this process exits, unless a later process has spoken since.
-    pub async fn announce_exit(&self) {
+    pub(crate) async fn announce_exit(&self) {
         let Some(Declared { record, .. }) = self.declared() else { return };
         let own = record.declaration;
         let store = &self.0.store;
@@ -214,7 +219,7 @@ impl Responder {
     }
 
     /// Answers until cancelled.
-    pub async fn run(self) {
+    pub(crate) async fn run(self) {
         // The sender lives in `self`, so this cannot fail.
         let _ = self.0.declared.subscribe().wait_for(Option::is_some).await.map(drop);
 

@@ -23,14 +23,14 @@ const HELD_EXTRA_ROUNDS: u32 = 2;
 const ROUNDS_PER_READ: u64 = 4;
 
 /// The evidence that nobody serves.
-pub struct Vacancy {
+pub(crate) struct Vacancy {
     answer: Option<Answer>,
     latest: LatestProcess,
 }
 
 impl Vacancy {
     /// Whether the evidence still holds for a planned restore. Reading the archive can take long.
-    pub async fn holds(
+    pub(crate) async fn holds(
         &self,
         store: &Store,
         generation: Option<Generation>,
@@ -43,7 +43,7 @@ impl Vacancy {
 }
 
 /// Returns when this process should start again.
-pub async fn wait(stores: &Stores, settings: &Settings, history: &mut History, hold: Option<Hold>) {
+pub(crate) async fn wait(stores: &Stores, settings: &Settings, history: &mut History, hold: Option<Hold>) {
     let env = stores.main.env();
     match hold {
         None => tracing::info!("standing by, to serve again if the later process disappears"),

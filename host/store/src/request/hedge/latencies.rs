@@ -25,7 +25,7 @@ pub(super) struct Latencies {
 
 impl Latencies {
     /// Records a successful request.
-    pub fn record(&mut self, latency: Duration) {
+    pub(crate) fn record(&mut self, latency: Duration) {
         if self.recent.len() == SAMPLES {
             self.recent.pop_front();
         }
@@ -42,14 +42,14 @@ impl Latencies {
     }
 
     /// The time after which a request is slow. `None` until one has succeeded.
-    pub fn slow_after(&self) -> Option<Duration> {
+    pub(crate) fn slow_after(&self) -> Option<Duration> {
         // Two slow responses in a row mean that the store has slowed down, which the percentiles show only later.
         let latest = self.recent.iter().rev().take(2).min()?;
         Some(self.usual.max(*latest * 2))
     }
 
     /// Pays for a copy if the budget allows it.
-    pub fn try_spend(&mut self, may_use_reserve: bool) -> bool {
+    pub(crate) fn try_spend(&mut self, may_use_reserve: bool) -> bool {
         let limit = if may_use_reserve { MAX_BUDGET } else { MAX_BUDGET - RESERVE };
         let is_affordable = self.spent + COPY_COST <= limit;
         if is_affordable {

@@ -116,12 +116,12 @@ impl Store {
 
 impl<'a, T: Send + 'static, E: Send + 'static> Hedged<'a, T, E> {
     /// `bytes` is the size of what is written, or of what a read expects.
-    pub fn new(store: &'a Store, method: Method, bytes: usize, resend: ResendIf) -> Self {
+    pub(crate) fn new(store: &'a Store, method: Method, bytes: usize, resend: ResendIf) -> Self {
         Hedged { store, method, bytes, resend, copies: FuturesUnordered::new() }
     }
 
     /// Sends the request, and copies of it until one has a result. The caller sets the timeout.
-    pub async fn run<F: Future<Output = Result<T, E>> + Send + 'static>(
+    pub(crate) async fn run<F: Future<Output = Result<T, E>> + Send + 'static>(
         &mut self,
         send: impl Fn() -> F,
         received: impl Fn() -> Option<Received>,
@@ -220,7 +220,7 @@ impl<'a, T: Send + 'static, E: Send + 'static> Hedged<'a, T, E> {
     }
 
     /// Lets the copies that have lost finish in the background, for [`Store::wait_for_copies`].
-    pub fn finish_within(self, limit: Duration) {
+    pub(crate) fn finish_within(self, limit: Duration) {
         if self.copies.is_empty() {
             return;
         }

@@ -51,7 +51,7 @@ pub(super) struct PreparedBatch<'a> {
 
 impl<'a> Batch<'a> {
     /// Divides the open streams of a session. There is always a batch, because the last one ends the recovery.
-    pub fn split(inner: &'a Inner, view: &View, retired: Session) -> Vec<Self> {
+    pub(crate) fn split(inner: &'a Inner, view: &View, retired: Session) -> Vec<Self> {
         let batch = |ids: &[StreamId]| Batch {
             inner,
             retired,
@@ -66,7 +66,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Starts uploading the records replayed so far.
-    pub async fn spill(&mut self, found: &mut ReplayedStreams) -> Result<(), RecoverError> {
+    pub(crate) async fn spill(&mut self, found: &mut ReplayedStreams) -> Result<(), RecoverError> {
         let view = self.inner.log.view();
         let streams = self.open_streams(&view);
         let now_ms = self.inner.recovery_time_ms(&view, &streams).await?;
@@ -79,7 +79,10 @@ impl<'a> Batch<'a> {
     }
 
     /// Uploads the remaining records and the checkpoints.
-    pub async fn prepare(mut self, mut found: ReplayedStreams) -> Result<PreparedBatch<'a>, RecoverError> {
+    pub(crate) async fn prepare(
+        mut self,
+        mut found: ReplayedStreams,
+    ) -> Result<PreparedBatch<'a>, RecoverError> {
         let inner = self.inner;
         let view = &*self.inner.log.view();
         let streams = self.open_streams(view);
@@ -132,7 +135,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Waits until at most `remaining` uploads are in flight.
-    pub async fn wait_for_uploads(&mut self, remaining: usize) -> Result<(), RecoverError> {
+    pub(crate) async fn wait_for_uploads(&mut self, remaining: usize) -> Result<(), RecoverError> {
         while self.uploads.len() > remaining
             && let Some(joined) = self.uploads.join_next().await
         {

@@ -34,7 +34,7 @@ pub(super) struct ReplayedStream {
 impl ReplayedStream {
     /// Removes the buffered records, grouped into runs of about `run_bytes`. Runs are the unit of reading and
     /// trimming.
-    pub fn take_runs(&mut self, run_bytes: u64) -> Vec<(Position, Vec<Bytes>, Times)> {
+    pub(crate) fn take_runs(&mut self, run_bytes: u64) -> Vec<(Position, Vec<Bytes>, Times)> {
         let mut runs: Vec<(Position, Vec<Bytes>, Times)> = Vec::new();
         for (bytes, second) in std::mem::take(&mut self.bytes) {
             let from = self.start;
@@ -53,7 +53,7 @@ impl ReplayedStream {
     }
 
     /// The position after the last record.
-    pub fn end(&self) -> Position {
+    pub(crate) fn end(&self) -> Position {
         self.next
     }
 }
@@ -76,12 +76,12 @@ pub(super) fn is_open_in(view: &View, id: StreamId, session: Session) -> Option<
 }
 
 impl<'a> Replay<'a> {
-    pub fn new(view: &'a View, session: Session) -> Self {
+    pub(crate) fn new(view: &'a View, session: Session) -> Self {
         Replay { view, session, found: BTreeMap::new(), unknown: 0, buffered: 0 }
     }
 
     /// Adds the next group.
-    pub fn push(&mut self, group: &Replayed) -> Result<(), RecoverError> {
+    pub(crate) fn push(&mut self, group: &Replayed) -> Result<(), RecoverError> {
         // Salvaged records passed their own checksums.
         let (Replayed::Records { records, .. } | Replayed::Damaged { salvaged: records, .. }) = group;
         self.push_records(records)?;
@@ -92,13 +92,13 @@ impl<'a> Replay<'a> {
     }
 
     /// Adds the records of the next group.
-    pub fn push_records(&mut self, records: &[Record]) -> Result<(), RecoverError> {
+    pub(crate) fn push_records(&mut self, records: &[Record]) -> Result<(), RecoverError> {
         self.buffered += records.iter().map(Record::size).sum::<usize>() as u64;
         records.iter().try_for_each(|record| self.take(record))
     }
 
     /// Ends the replay. Streams that may have lost records count as damaged.
-    pub fn finish(mut self) -> ReplayedStreams {
+    pub(crate) fn finish(mut self) -> ReplayedStreams {
         self.found.values_mut().for_each(|found| found.damaged |= found.suspect);
         self.found
     }
@@ -151,7 +151,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Marks the streams affected by a lost object. If its contents are unknown, that is all open streams.
-    pub fn lost(&mut self, held: Option<&[Extent]>) {
+    pub(crate) fn lost(&mut self, held: Option<&[Extent]>) {
         let Some(held) = held else {
             let view = self.view;
             for id in view.open_in(self.session) {
