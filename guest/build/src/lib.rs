@@ -19,9 +19,7 @@ mod rustflags;
 mod workspace;
 
 pub use build::{Toolchain, build, encode, wrap};
-#[doc(hidden)]
 pub use imports::check_no_imports;
-#[doc(hidden)]
 pub use javascript::JavaScriptPolicy;
 pub use manifest::{Built, Manifest, differences};
 pub use outside::{Outside, build_outside};

@@ -12,6 +12,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use headwater_node_env::Env;
 use headwater_node_metadata::{SigningKey, SubscriptionId, View};
+use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -38,7 +39,8 @@ struct Seal {
 /// A decrypted key.
 pub(crate) struct Key {
     pair: Ed25519KeyPair,
-    tokens: hmac::Key,
+    /// The secret of worker tokens.
+    tokens: hmac::Tag,
     id: String,
 }
 
@@ -61,8 +63,6 @@ struct Claims {
     /// Seconds since 1970.
     exp: u64,
 }
-
-const JWT_HEADER: &str = r#"{"alg":"HS256","typ":"JWT"}"#;
 
 impl Seal {
     fn new(secret: &[u8]) -> Seal {
@@ -162,15 +162,8 @@ impl Keyring {
         subscription: SubscriptionId,
         now_ms: u64,
     ) -> Result<u64, BadToken> {
-        let (signed, tag) = token.rsplit_once('.').ok_or(BadToken::Invalid)?;
-        let tag = URL_SAFE_NO_PAD.decode(tag).map_err(|_| BadToken::Invalid)?;
-        let keys = view.signing_keys().rev().filter_map(|(_, key)| self.open(key));
-        let ours = |key: Arc<Key>| hmac::verify(&key.tokens, signed.as_bytes(), &tag).is_ok();
-        if !keys.into_iter().any(ours) {
-            return Err(BadToken::Invalid);
-        }
-        let claims = signed.split_once('.').and_then(|(_, claims)| URL_SAFE_NO_PAD.decode(claims).ok());
-        let claims: Option<Claims> = claims.and_then(|claims| serde_json::from_slice(&claims).ok());
+        let mut keys = view.signing_keys().rev().filter_map(|(_, key)| self.open(key));
+        let claims = keys.find_map(|key| key.claims_of(token));
         match claims.filter(|claims| claims.sub == subscription.0) {
             None => Err(BadToken::Invalid),
             Some(claims) if claims.exp <= now_ms / 1000 => Err(BadToken::Expired),
@@ -183,7 +176,6 @@ impl Key {
     fn new(seed: &[u8; 32]) -> Key {
         let pair = Ed25519KeyPair::from_seed_unchecked(seed).expect("any 32 bytes are a seed");
         let tokens = hmac::sign(&hmac::Key::new(HMAC_SHA256, seed), b"headwater: tokens of workers");
-        let tokens = hmac::Key::new(HMAC_SHA256, tokens.as_ref());
         let mut key = Key { pair, tokens, id: String::new() };
         key.id = id(&key.public());
         key
@@ -208,10 +200,18 @@ impl Key {
     /// A token for one generation of a subscription.
     pub(crate) fn token(&self, subscription: SubscriptionId, generation: u64, now_ms: u64) -> String {
         let claims = Claims { sub: subscription.0, generation, exp: now_ms / 1000 + TOKEN_TTL_SECS };
-        let claims = serde_json::to_vec(&claims).expect("integer claims serialize to JSON");
-        let signed = format!("{}.{}", URL_SAFE_NO_PAD.encode(JWT_HEADER), URL_SAFE_NO_PAD.encode(claims));
-        let tag = hmac::sign(&self.tokens, signed.as_bytes());
-        format!("{signed}.{}", URL_SAFE_NO_PAD.encode(tag))
+        let key = EncodingKey::from_secret(self.tokens.as_ref()).expect("a digest is a valid secret");
+        jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &key).expect("the key is for HS256")
+    }
+
+    /// The claims of a token that this key has signed, even if it has expired.
+    fn claims_of(&self, token: &str) -> Option<Claims> {
+        let mut validation = Validation::new(Algorithm::HS256);
+        // The library would read the system's clock.
+        validation.validate_exp = false;
+
+        let key = DecodingKey::from_secret(self.tokens.as_ref()).expect("a digest is a valid secret");
+        Some(jsonwebtoken::decode(token, &key, &validation).ok()?.claims)
     }
 }
 
@@ -298,7 +298,7 @@ mod tests {
         let tag = token.rsplit_once('.').unwrap().1;
         let none = URL_SAFE_NO_PAD.encode(r#"{"alg":"none"}"#);
         for forged in [
-            format!("{}.{claims}.{tag}", URL_SAFE_NO_PAD.encode(JWT_HEADER)),
+            format!("{}.{claims}.{tag}", URL_SAFE_NO_PAD.encode(r#"{"typ":"JWT","alg":"HS256"}"#)),
             format!("{none}.{claims}."),
             format!("{token}x"),
             String::new(),
