@@ -47,6 +47,9 @@ pub mod tools;
 pub mod wait;
 mod watchdog;
 
+// These are dependencies only for their features: see Cargo.toml.
+use {headwater_node_metadata as _, regex_automata as _, zerocopy as _};
+
 pub use admin::Admin;
 pub use cluster::{Builder, Cluster, Store};
 pub use http::{Client, Response};
