@@ -188,11 +188,16 @@ where
     Relay::new(env.with_shared_timer(supervised)).await
 }
 
-/// Turns off hyper's version detection for HTTP/1. The detection splits the first request into two reads, for which
-/// hyper doubles the connection's buffer.
+/// Selects the version that the first bytes showed, unless TLS has. hyper would detect it by parsing them as HTTP/1,
+/// and so reject an HTTP/2 preface that arrives in two parts.
 fn for_version(builder: &Builder<Executor>, is_http1: bool) -> Builder<Executor> {
-    let detects = builder.is_http1_available() && builder.is_http2_available();
-    if is_http1 && detects { builder.clone().http1_only() } else { builder.clone() }
+    let builder = builder.clone();
+    let is_selected = builder.is_http1_available() != builder.is_http2_available();
+    match (is_selected, is_http1) {
+        (true, _) => builder,
+        (false, true) => builder.http1_only(),
+        (false, false) => builder.http2_only(),
+    }
 }
 
 pub(super) fn ended(served: Result<(), BoxError>) -> Ended {
@@ -286,10 +291,10 @@ mod tests {
     }
 
     #[test]
-    fn only_http2_needs_version_detection() {
+    fn the_first_bytes_select_the_version() {
         let builder = Builder::new(Executor::new(&World::new(1).env("n"), TIMEOUTS));
         assert!(!for_version(&builder, true).is_http2_available());
-        assert!(for_version(&builder, false).is_http2_available());
+        assert!(!for_version(&builder, false).is_http1_available());
         assert!(for_version(&builder.http2_only(), true).is_http2_available());
     }
 
