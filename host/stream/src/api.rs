@@ -66,7 +66,7 @@ pub enum Created {
 #[derive(Clone, Debug)]
 pub struct Append {
     /// The request's content type. Required if there is a body.
-    pub content_type: Option<String>,
+    pub content_type: Option<Arc<str>>,
     /// The body in the stored format (a comma follows each JSON message), or its parse error. The error is
     /// returned only if all earlier checks pass, so callers may parse first.
     pub body: Result<Bytes, InvalidBody>,

@@ -229,7 +229,7 @@ impl Inner {
         };
 
         let append = Append {
-            content_type: Some(stream.content_type.to_string()),
+            content_type: Some(stream.content_type.clone()),
             // A JSON stream stores a comma after each message.
             body: Ok(Bytes::from(format!("{event}{}", if json { ',' } else { '\n' }))),
             eof: false,
@@ -271,7 +271,7 @@ impl Inner {
         let request = Request::builder()
             .method(method)
             .uri(&*stream.name)
-            .header(header::CONTENT_TYPE, &*stream.content_type)
+            .header(header::CONTENT_TYPE, stream.content_type.as_bytes())
             .body(Full::new(Bytes::from(body)).map_err(|never| match never {}).boxed_unsync())
             .map_err(|why| EventError::Permanent(why.to_string()))?;
         let response = self.peers.forward(node, request).await.map_err(|error| match error {

@@ -108,7 +108,10 @@ impl Handler<'_> {
 
         // Producers get 200 for new data and 204 for a close without data.
         let sends_data = producer.is_some() && !body.as_ref().is_ok_and(bytes::Bytes::is_empty);
-        let content_type = content_type.map(str::to_owned);
+        // Sharing the stream's own type saves an allocation.
+        let own_type = &target.content_type;
+        let content_type =
+            content_type.map(|it| if it == &**own_type { own_type.clone() } else { it.into() });
         let enforcement = match self.head.extensions.get::<WakeEvent>() {
             Some(_) => Enforcement::Exempt,
             None => Enforcement::Enforced,

@@ -184,7 +184,7 @@ async fn creation_of_a_trimmed_fork_is_idempotent() {
             let name = format!("{source}/{number}");
             let fork = new(&p, past(&name, source, from, 2)).await;
             let kind = fork.content_type.clone();
-            let more = Append { content_type: Some(kind.to_string()), ..text("4,") };
+            let more = Append { content_type: Some(kind.to_string().into()), ..text("4,") };
             p.streams.append(fork.id, more, &|| {}).await.expect("taken");
             p.streams.release(fork.id).await.expect("closes");
 
