@@ -90,7 +90,10 @@ mod tests {
     use super::*;
 
     fn header_map(pairs: &[(HeaderName, &str)]) -> HeaderMap {
-        pairs.iter().map(|(name, value)| (name.clone(), value.parse().expect("valid header value"))).collect()
+        pairs
+            .iter()
+            .map(|(name, value)| (name.clone(), value.as_bytes().try_into().expect("valid header value")))
+            .collect()
     }
 
     #[test]

@@ -334,7 +334,7 @@ fn admin_token(env: &Env, file: Option<&Path>, base: &Url) -> anyhow::Result<Tok
 
 /// Unlike a stream token, the admin token may be any text that fits in a header.
 fn admin_bearer(token: &str) -> anyhow::Result<HeaderValue> {
-    Ok(HeaderValue::try_from(format!("Bearer {token}"))?)
+    Ok(HeaderValue::from_bytes(format!("Bearer {token}").as_bytes())?)
 }
 
 /// Decodes a response body. Print `--json` output from `body` itself: `T` drops a newer server's fields.

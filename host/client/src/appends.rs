@@ -237,7 +237,7 @@ impl ResultLine {
     fn into_response(self, url: String) -> Option<Response> {
         let mut headers = HeaderMap::new();
         for (name, value) in self.headers {
-            headers.try_insert(HeaderName::try_from(name).ok()?, value.try_into().ok()?).ok()?;
+            headers.try_insert(HeaderName::try_from(name).ok()?, value.as_bytes().try_into().ok()?).ok()?;
         }
         let mut body = Bytes::new();
         if let Some(problem) = self.problem {

@@ -48,7 +48,7 @@ impl<'a> Request<'a> {
     }
 
     pub fn header(&mut self, name: HeaderName, value: &str) -> Result<()> {
-        let value = HeaderValue::from_str(value)
+        let value = HeaderValue::from_bytes(value.as_bytes())
             .map_err(|_| Error::input(format!("invalid {name} header `{}`", value.escape_debug())))?;
         self.headers.insert(name, value);
         Ok(())

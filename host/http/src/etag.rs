@@ -93,7 +93,8 @@ mod tests {
         let lineage = Lineage::from(StreamId(1));
         let required = |lines: &str| {
             let lines = lines.replace("OFFSET", &offset::encode(&lineage, Position(5))).replace('\'', "\"");
-            let headers = lines.split('\n').map(|line| (header::IF_MATCH, line.parse().unwrap()));
+            let headers =
+                lines.split('\n').map(|line| (header::IF_MATCH, line.as_bytes().try_into().unwrap()));
             required_tail(&headers.collect(), &lineage)
         };
         let single = ["'OFFSET'", "OFFSET", "W/'OFFSET'", "'1:2:5'", "W/'1:0:5:u:gzip'", "'1:0:5:u-zstd'"];

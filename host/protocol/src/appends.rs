@@ -195,7 +195,7 @@ fn parse_header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), St
         let allowed = ENTRY_HEADERS.each_ref().map(HeaderName::as_str).join(", ");
         return Err(format!("an entry cannot set the header `{name}`, only {allowed}"));
     };
-    match HeaderValue::from_str(value.trim_matches([' ', '\t'])) {
+    match HeaderValue::from_bytes(value.trim_matches([' ', '\t']).as_bytes()) {
         Ok(value) if value.len() <= MAX_HEADER_VALUE => Ok((name.clone(), value)),
         _ => Err(format!("the header `{name}` is too long or has a control character")),
     }
@@ -307,6 +307,12 @@ mod tests {
         let text = "\u{feff}\r\n{\"stream\":\"a\"}\r\n{\n\"stream\":\"b\"}\n\n{\n\"stream\":\"c d\"}\n{}";
         let error = parse("/", text.as_bytes()).unwrap_err().to_string();
         assert!(error.contains("line 6 (index 2)"), "{error}");
+    }
+
+    #[test]
+    fn a_header_may_have_text_beyond_ascii() {
+        let entries = parse("/", r#"{"stream":"a","headers":{"stream-seq":"é"}}"#.as_bytes()).unwrap();
+        assert_eq!(entries[0].headers[0].1.as_bytes(), "é".as_bytes());
     }
 
     #[test]

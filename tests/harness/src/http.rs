@@ -281,7 +281,7 @@ impl Request<'_> {
         let mut builder =
             http::Request::builder().method(Method::from_bytes(self.method.as_bytes())?).uri(url);
         for (name, value) in &self.headers {
-            builder = builder.header(name, value);
+            builder = builder.header(name, value.as_bytes());
         }
         Ok(builder.body(Full::new(self.body.clone()))?)
     }

@@ -115,7 +115,7 @@ fn header(text: &str) -> anyhow::Result<(HeaderName, HeaderValue)> {
     let (name, value) = text.split_once(':').context("expected NAME:VALUE")?;
     let name: HeaderName = name.parse()?;
     ensure!(name != "content-length" && name != "transfer-encoding", "{name} is determined by the body");
-    Ok((name, value.trim().parse()?))
+    Ok((name, value.trim().as_bytes().try_into()?))
 }
 
 #[derive(Subcommand, Clone, Debug)]

@@ -53,7 +53,7 @@ fn parse(head: &[u8]) -> Option<request::Parts> {
 
     for (name, value) in lines.filter_map(|line| line.split_once(':')) {
         if name.eq_ignore_ascii_case("accept") {
-            request = request.header(header::ACCEPT, value.trim());
+            request = request.header(header::ACCEPT, value.trim().as_bytes());
         }
     }
     Some(request.body(()).ok()?.into_parts().0)

@@ -77,7 +77,8 @@ pub(crate) fn add_close_reason(reason: Option<CloseReason>, response: &mut Respo
 
 /// Converts a stored content type, which was validated as a header on arrival.
 pub(crate) fn content_type(text: &str) -> HeaderValue {
-    HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static(headers::DEFAULT_CONTENT_TYPE))
+    HeaderValue::from_bytes(text.as_bytes())
+        .unwrap_or(HeaderValue::from_static(headers::DEFAULT_CONTENT_TYPE))
 }
 
 /// The response that carries what was read.

@@ -244,7 +244,9 @@ impl Handler<'_> {
         };
         let name = spelling::effective_name(&self.shared.log.view(), self.head.uri.path()).ok()?;
         // At version 14, escaping a control character would name another stream.
-        HeaderValue::try_from(format!("{address}{name}")).ok().filter(|_| !name.contains(char::is_control))
+        HeaderValue::try_from(format!("{address}{name}").into_bytes())
+            .ok()
+            .filter(|_| !name.contains(char::is_control))
     }
 
     /// GET.
