@@ -304,14 +304,19 @@ impl Clock for SteppingClock {
     }
 }
 
+/// Activates a harmless policy that every request calls. The default one's routes are cached.
+fn activate_uncached(policies: &Policies) -> Digest {
+    let digest = with(policies, hostile(Entry::Place, Deed::NoAnswer, When::Provoked).expect("made"));
+    policies.activate(digest, &Settings::default()).expect("ready");
+    digest
+}
+
 /// Cases: WSM-02.
 #[test]
 fn slow_routing_is_suspended_and_recovers() {
     let clock = Arc::new(SteppingClock::default());
     let policies = Policies::new(Options { clock: clock.clone(), ..Options::default() }).expect("engines");
-    let (digest, component) = builtin();
-    policies.prepare(digest, Bytes::from_static(component)).expect("compiles");
-    policies.activate(digest, &Settings::default()).expect("ready");
+    let digest = activate_uncached(&policies);
     let route_once = || {
         policies
             .route(RouteRequest::new(NodeId(1), Operation::Read, Ownership::Unplaced, None), |_| true)
@@ -339,16 +344,15 @@ fn slow_routing_is_suspended_and_recovers() {
 fn waiting_for_a_cpu_is_not_the_fault_of_the_policy() {
     let clock = SteppingClock { step: 150_000.into(), is_starved: true, ..SteppingClock::default() };
     let policies = Policies::new(Options { clock: Arc::new(clock), ..Options::default() }).expect("engines");
-    let (digest, component) = builtin();
-    policies.prepare(digest, Bytes::from_static(component)).expect("compiles");
-    policies.activate(digest, &Settings::default()).expect("ready");
+    let digest = activate_uncached(&policies);
+    policies.prepare(builtin().0, Bytes::from_static(builtin().1)).expect("compiles");
     for _ in 0..100 {
         assert_builtin_works(&policies);
         let routed = policies
             .route(RouteRequest::new(NodeId(1), Operation::Read, Ownership::Unplaced, None), |_| true);
         assert_eq!((routed.policy, routed.fallback), (Some(digest), None));
     }
-    assert_eq!(policies.faults(digest), 0);
+    assert_eq!((policies.faults(digest), policies.faults(builtin().0)), (0, 0));
 }
 
 /// Cases: WSM-02.
