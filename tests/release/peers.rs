@@ -138,6 +138,12 @@ fn stable_part(path: &str, body: &[u8]) -> Result<String> {
             let (session, _result) = Encoding::Postcard.decode::<(Option<(u64, u64)>, u32)>(body)?;
             format!("{:?}", session.map(|(node, _epoch)| node))
         }
+        // A node always has its own default policy, which no recorded release had.
+        "/forward/policy-faults" => {
+            let mut faults = Encoding::Postcard.decode::<BTreeMap<[u8; 32], u64>>(body)?;
+            faults.remove(&headwater_node_policy::builtin().0.0);
+            format!("{faults:?}")
+        }
         "/forward/version" => Encoding::Postcard.decode::<String>(body).map(|_| String::new())?,
         "/forward/erase-session" => {
             let erased = Encoding::Postcard.decode::<Result<Session, String>>(body)?;

@@ -46,12 +46,12 @@ pub fn schemathesis() -> Result<PathBuf> {
 fn installed(path: &str) -> Result<PathBuf> {
     let is_allowed = std::env::var_os("HEADWATER_TEST_NO_TOOLS").is_none();
     ensure!(is_allowed, "`cargo test` must not need {path}: move this test to a target with `test = false`");
-    // A test binary is in <target>/<profile>/deps.
+
+    // A test binary is somewhere below the target directory.
     let binary = std::env::current_exe()?;
-    let target = binary.ancestors().nth(3).context("the test binary is not in a target directory")?;
-    let program = target.join("tools").join(path);
-    ensure!(program.exists(), "{} is missing: run `tests/run install`", program.display());
-    Ok(program)
+    let mut candidates = binary.ancestors().map(|directory| directory.join("tools").join(path));
+    let program = candidates.find(|program| program.exists());
+    program.with_context(|| format!("target/tools/{path} is missing: run `tests/run install`"))
 }
 
 /// The shipped binary, if a long stage tests it instead of the debug build.

@@ -12,10 +12,10 @@ from settings import RESULTS, LabelledRow, Settings
 PROFILES = RESULTS / "callgrind"
 # The tasks of client connections and of channels. Heartbeats and commits follow the clock, so they would add noise.
 TASKS = [
-    "headwater_node_http::conn::listener::serve::{{closure}}",
-    "headwater_node_http::channel::receiver::serve::{{closure}}",
-    # The same task in older binaries.
-    "headwater_node_http::batch::receiver::serve::{{closure}}",
+    f"headwater_node_http::{module}::serve::{closure}"
+    for module in ("conn::listener", "channel::receiver")
+    # The second is in binaries from compilers with the earlier symbol mangling.
+    for closure in ("{closure#0}", "{{closure}}")
 ]
 
 
