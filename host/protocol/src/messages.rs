@@ -1,6 +1,6 @@
 //! Finds message boundaries in a stored JSON stream without parsing it. Input may be split anywhere.
 //!
-//! Each message ends with a comma. All but the first message of an append start with [`SAME_APPEND`].
+//! Each message ends with a comma. All but the first message of an append start with `SAME_APPEND`.
 
 /// Precedes each message that is not the first of its append.
 pub(crate) const SAME_APPEND: u8 = b'\n';
