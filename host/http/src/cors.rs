@@ -1,6 +1,7 @@
 //! Restricts which web pages may read responses, and which may send requests to a node that is local only.
 
 use crate::error::Problem;
+use crate::request::present::Present;
 use crate::settings::Settings;
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header, request};
@@ -33,13 +34,15 @@ pub fn parse_origin(text: &str) -> Result<String, String> {
 
 /// Keeps the pages of other sites from a cluster on loopback. They reveal themselves by `Origin` or, after DNS
 /// rebinding, by `Host`.
-pub(crate) fn check_loopback(settings: &Settings, head: &request::Parts) -> Result<(), Problem> {
+pub(crate) fn check_loopback(settings: &Settings, head: &request::Parts, present: Present) -> Result<(), Problem> {
     if !settings.loopback_only {
         return Ok(());
     }
+
+    let origins = || head.headers.get_all(header::ORIGIN).iter();
     let detail = if !has_allowed_host(settings, head) {
         FOREIGN_HOST
-    } else if !head.headers.get_all(header::ORIGIN).iter().all(|origin| is_allowed(settings, origin)) {
+    } else if present.origin && !origins().all(|origin| is_allowed(settings, origin)) {
         FOREIGN_ORIGIN
     } else {
         return Ok(());
@@ -47,7 +50,7 @@ pub(crate) fn check_loopback(settings: &Settings, head: &request::Parts) -> Resu
     // A browser does not show the response to the page.
     static WARNING: Once = Once::new();
     WARNING.call_once(|| tracing::warn!("refused a request: {detail}"));
-    // The protocol's conformance suite sends a foreign preflight. `restrict` keeps it from granting anything.
+    // The protocol's conformance suite sends a foreign preflight. Its response allows no page.
     if head.method == Method::OPTIONS {
         return Ok(());
     }
@@ -57,6 +60,7 @@ pub(crate) fn check_loopback(settings: &Settings, head: &request::Parts) -> Resu
 fn has_allowed_host(settings: &Settings, head: &request::Parts) -> bool {
     let authority = match (head.uri.authority(), head.headers.get(header::HOST)) {
         (Some(authority), _) => Some(authority.clone()),
+        (None, Some(host)) if is_usual_host(host.as_bytes()) => return true,
         (None, Some(host)) => Authority::try_from(host.as_bytes()).ok(),
         // Browsers always send one.
         (None, None) => return true,
@@ -64,6 +68,12 @@ fn has_allowed_host(settings: &Settings, head: &request::Parts) -> bool {
     let Some(authority) = authority else { return false };
     let mut allowed = settings.cors_origins.iter().flatten().filter_map(|origin| host_of(origin));
     is_loopback(authority.host()) || allowed.any(|host| host.eq_ignore_ascii_case(authority.host()))
+}
+
+/// Recognizes what local clients send. Parsing it would add 3 % to the instructions of an append.
+fn is_usual_host(host: &[u8]) -> bool {
+    let port = host.strip_prefix(b"127.0.0.1:").or_else(|| host.strip_prefix(b"localhost:"));
+    port.is_some_and(|port| port.iter().all(u8::is_ascii_digit))
 }
 
 fn is_allowed(settings: &Settings, origin: &HeaderValue) -> bool {
@@ -85,22 +95,35 @@ fn is_loopback(host: &str) -> bool {
     name == "localhost" || name.ends_with(".localhost")
 }
 
-/// Replaces the headers that admit any page, if only some origins are allowed.
-pub(crate) fn restrict(settings: &Settings, request: &HeaderMap, response: &mut HeaderMap) {
-    if settings.cors_origins.is_none() {
-        return;
+/// The web pages that may read a response.
+pub(crate) enum Pages {
+    Any,
+    /// Only some origins are allowed. This is the request's, if it is among them.
+    Only(Option<HeaderValue>),
+}
+
+impl Pages {
+    pub(crate) fn of(settings: &Settings, request: &HeaderMap, present: Present) -> Pages {
+        if settings.cors_origins.is_none() {
+            return Pages::Any;
+        }
+
+        let origin = present.origin.then(|| request.get(header::ORIGIN)).flatten();
+        Pages::Only(origin.filter(|origin| is_allowed(settings, origin)).cloned())
     }
-    match request.get(header::ORIGIN).filter(|origin| is_allowed(settings, origin)) {
-        Some(origin) => response.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone()),
-        None => response.remove(header::ACCESS_CONTROL_ALLOW_ORIGIN),
-    };
-    crate::response::add_vary(response, HeaderValue::from_static("origin"));
-    response.insert(crate::response::CROSS_ORIGIN_RESOURCE_POLICY, HeaderValue::from_static("same-origin"));
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_usual_host_has_only_a_port_after_the_name() {
+        assert!(is_usual_host(b"127.0.0.1:4437") && is_usual_host(b"localhost:4437"));
+        for host in ["localhost:1@evil.example", "127.0.0.1.evil.example:80", "localhost.evil.example"] {
+            assert!(!is_usual_host(host.as_bytes()), "{host}");
+        }
+    }
 
     #[test]
     fn origins_are_normalized() {

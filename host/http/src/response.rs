@@ -3,11 +3,12 @@
 //! CORS and browser security headers are added here, to every response, including redirects and errors.
 
 use crate::body::Body;
+use crate::cors::Pages;
 use bytes::Bytes;
 use headwater_node_env::boxed;
 use headwater_node_protocol::headers::names;
 use headwater_node_protocol::hex;
-use http::header::{self, HeaderMap, HeaderName, HeaderValue};
+use http::header::{self, Entry, HeaderMap, HeaderName, HeaderValue};
 use http::{Response, StatusCode};
 use http_body_util::BodyExt;
 
@@ -70,7 +71,7 @@ pub(crate) async fn collect(response: Response<Body>) -> Response<Bytes> {
 
 /// Completes the buffered response to a request whose headers are unknown.
 pub(crate) fn into_bytes(mut response: Response<Body>) -> Response<Bytes> {
-    add_browser_headers(response.headers_mut());
+    add_browser_headers(response.headers_mut(), Pages::Any);
     response.map(|body| match body {
         Body::Full(bytes) => bytes,
         _ => Bytes::new(),
@@ -106,9 +107,9 @@ pub(crate) fn new_request_id(number: u64) -> HeaderValue {
 }
 
 /// Adds the headers that every response carries.
-pub(crate) fn finish(response: &mut Response<Body>, request_id: HeaderValue) {
+pub(crate) fn finish(response: &mut Response<Body>, request_id: HeaderValue, pages: Pages) {
     let headers = response.headers_mut();
-    add_browser_headers(headers);
+    add_browser_headers(headers, pages);
     headers.insert(names::REQUEST_ID, request_id);
 }
 
@@ -124,17 +125,15 @@ pub(crate) fn make_private(headers: &mut HeaderMap) {
 
 /// Adds a name to `Vary`, and leaves one line of it, because nginx's cache may heed only the last.
 pub(crate) fn add_vary(headers: &mut HeaderMap, name: HeaderValue) {
-    let mut names = Vec::new();
-    for line in headers.get_all(header::VARY) {
-        names.extend_from_slice(line.as_bytes());
-        names.extend_from_slice(b", ");
-    }
-
-    if names.is_empty() {
-        headers.insert(header::VARY, name);
-    } else {
-        names.extend_from_slice(name.as_bytes());
-        headers.insert(header::VARY, names.try_into().expect("built from header values"));
+    match headers.entry(header::VARY) {
+        Entry::Vacant(entry) => {
+            entry.insert(name);
+        }
+        Entry::Occupied(mut entry) => {
+            let names: Vec<_> = entry.iter().chain([&name]).map(HeaderValue::as_bytes).collect();
+            let line = names.join(&b", "[..]);
+            entry.insert(line.try_into().expect("built from header values"));
+        }
     }
 }
 
@@ -153,11 +152,23 @@ pub(crate) fn sandbox(response: &mut Response<Body>) {
 }
 
 /// Adds CORS and browser security headers.
-pub(crate) fn add_browser_headers(headers: &mut HeaderMap) {
-    headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, ANY);
+fn add_browser_headers(headers: &mut HeaderMap, pages: Pages) {
+    let (origin, resource_policy) = match pages {
+        Pages::Any => (Some(ANY), const { HeaderValue::from_static("cross-origin") }),
+        Pages::Only(origin) => {
+            add_vary(headers, const { HeaderValue::from_static("origin") });
+            (origin, const { HeaderValue::from_static("same-origin") })
+        }
+    };
+
+    match origin {
+        Some(origin) => headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin),
+        // The owner's response to a forwarded request has one.
+        None => headers.remove(header::ACCESS_CONTROL_ALLOW_ORIGIN),
+    };
     headers.entry(header::ACCESS_CONTROL_EXPOSE_HEADERS).or_insert(EXPOSED_HEADERS);
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, const { HeaderValue::from_static("nosniff") });
-    headers.insert(CROSS_ORIGIN_RESOURCE_POLICY, const { HeaderValue::from_static("cross-origin") });
+    headers.insert(CROSS_ORIGIN_RESOURCE_POLICY, resource_policy);
 }
 
 pub(crate) const CROSS_ORIGIN_RESOURCE_POLICY: HeaderName =

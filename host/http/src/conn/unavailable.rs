@@ -1,6 +1,7 @@
 //! Responds on connections that the frontend does not serve: those beyond the limit, and all while there is no node.
 
 use crate::body::Body;
+use crate::cors::Pages;
 use crate::error::{Problem, RETRY_AFTER};
 use crate::handlers::live;
 use crate::process::ProcessRoutes;
@@ -51,7 +52,7 @@ impl Unavailable {
             None if is_event_source(head) => live::reconnect(live::retry(0, self.env.entropy.u64())),
             None => Problem::unavailable(self.why, RETRY_AFTER).into_response(&head.method),
         };
-        response::finish(&mut response, id);
+        response::finish(&mut response, id, Pages::Any);
         response
     }
 }

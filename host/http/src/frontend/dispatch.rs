@@ -30,7 +30,7 @@ impl Frontend {
     ) -> Result<Response<Body>, Problem> {
         if sender == Sender::Client {
             headers::check_framing(head).inspect_err(|_| count(&self.shared.counters.ambiguous_heads))?;
-            cors::check_loopback(&self.shared.settings, head)?;
+            cors::check_loopback(&self.shared.settings, head, exchange.present)?;
         }
         if head.method == Method::OPTIONS {
             return Ok(response::preflight(&head.headers));

@@ -6,6 +6,7 @@ use crate::body::Body;
 use crate::capacity::memory::Pressure;
 use crate::capacity::{Abort, RequestCharge};
 use crate::conn::chunked;
+use crate::cors::Pages;
 use crate::error::Problem;
 use crate::exchange::Exchange;
 use crate::handlers::{batch, live};
@@ -15,7 +16,7 @@ use crate::request::present::Present;
 use crate::request::{Sender, is_event_source, loggable_target, user_agent, wants_events};
 use crate::route::PolicyInput;
 use crate::upload::Source;
-use crate::{access, cors, response};
+use crate::{access, response};
 use futures_util::future::Either;
 use headwater_node_env::{count, limit_disk_reads};
 use headwater_node_peer::ForwardBody;
@@ -125,8 +126,8 @@ impl Frontend {
 
     fn respond_to_probe(&self, probe: Probe, head: &request::Parts, id: HeaderValue) -> Response<Body> {
         let mut response = self.shared.process.probe(probe, self.shared.probe_check.get(), &head.method);
-        response::finish(&mut response, id);
-        cors::restrict(&self.shared.settings, &head.headers, response.headers_mut());
+        let pages = Pages::of(&self.shared.settings, &head.headers, Present::of(&head.headers));
+        response::finish(&mut response, id, pages);
         response
     }
 
@@ -172,8 +173,8 @@ impl Frontend {
         peer_response(problem, &head.method)
     }
 
-    /// Counts a response, decides whether its connection stays open, and applies the credential and CORS. With an
-    /// `id`, it also adds the common headers.
+    /// Counts a response, decides whether its connection stays open, and applies the credential. With an `id`, it
+    /// also adds the common headers.
     fn finish_response(
         &self,
         response: &mut Response<Body>,
@@ -205,13 +206,15 @@ impl Frontend {
         }
 
         if let Some(id) = id {
-            response::finish(response, id);
+            let pages = match sender {
+                Sender::Client => Pages::of(&self.shared.settings, &head.headers, exchange.present),
+                // The forwarding node decides.
+                Sender::Peer => Pages::Any,
+            };
+            response::finish(response, id, pages);
         }
-        if sender == Sender::Client {
-            if matches!(head.method, Method::GET | Method::HEAD) {
-                response::sandbox(response);
-            }
-            cors::restrict(&self.shared.settings, &head.headers, response.headers_mut());
+        if sender == Sender::Client && matches!(head.method, Method::GET | Method::HEAD) {
+            response::sandbox(response);
         }
     }
 

@@ -1,6 +1,7 @@
 //! Sends raw bytes through hyper and the request parsers.
 
 use crate::body::Body;
+use crate::cors::Pages;
 use crate::error::Problem;
 use crate::etag;
 use crate::handlers::subscriptions::body;
@@ -58,7 +59,7 @@ async fn serve(request: Request<Incoming>) -> Result<Response<Body>, Infallible>
             parse_reserved(root, rest, &head.method, &body);
         }
         let mut response = response::empty(StatusCode::OK);
-        response::finish(&mut response, HeaderValue::from_static("1"));
+        response::finish(&mut response, HeaderValue::from_static("1"), Pages::Any);
         return Ok(response);
     }
 
@@ -95,7 +96,7 @@ async fn serve(request: Request<Incoming>) -> Result<Response<Body>, Infallible>
         },
         Err(problem) => problem.into_response(&head.method),
     };
-    response::finish(&mut response, HeaderValue::from_static("1"));
+    response::finish(&mut response, HeaderValue::from_static("1"), Pages::Any);
     Ok(response)
 }
 

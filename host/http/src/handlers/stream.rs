@@ -92,7 +92,7 @@ impl Handler<'_> {
         let body = exchange.read_append(KeepAlive { head: self.head, client: None }).await?;
         // A close without a body ignores the content type.
         let content_type = if body.is_empty() { None } else { appended_type(requested, target)? };
-        let body = match content_type {
+        let body = match &content_type {
             Some(kind) if is_json(&target.content_type) && is_json(kind) => {
                 self.shared.json.split(body, EmptyArray::Rejected).await
             }
@@ -108,10 +108,6 @@ impl Handler<'_> {
 
         // Producers get 200 for new data and 204 for a close without data.
         let sends_data = producer.is_some() && !body.as_ref().is_ok_and(bytes::Bytes::is_empty);
-        // Sharing the stream's own type saves an allocation.
-        let own_type = &target.content_type;
-        let content_type =
-            content_type.map(|it| if it == &**own_type { own_type.clone() } else { it.into() });
         let enforcement = match self.head.extensions.get::<WakeEvent>() {
             Some(_) => Enforcement::Exempt,
             None => Enforcement::Enforced,
@@ -525,10 +521,10 @@ impl Handler<'_> {
     }
 }
 
-/// The content type of an append. It is validated only if it differs from the stream's.
-fn appended_type<'a>(requested: &'a HeaderMap, target: &Target) -> Result<Option<&'a str>, BadHeader> {
+/// The content type of an append. It is validated and copied only if it differs from the stream's.
+fn appended_type(requested: &HeaderMap, target: &Target) -> Result<Option<Arc<str>>, BadHeader> {
     match headers::single(requested, &header::CONTENT_TYPE)? {
-        Some(given) if given == &*target.content_type => Ok(Some(given)),
-        _ => headers::content_type(requested),
+        Some(given) if given == &*target.content_type => Ok(Some(target.content_type.clone())),
+        _ => Ok(headers::content_type(requested)?.map(Arc::from)),
     }
 }

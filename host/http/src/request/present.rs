@@ -16,6 +16,7 @@ pub(crate) struct Present {
     pub credentials: bool,
     pub content_encoding: bool,
     pub expect: bool,
+    pub origin: bool,
     pub request_id: bool,
 }
 
@@ -32,6 +33,7 @@ impl Present {
                 "authorization" | "cookie" => present.credentials = true,
                 "content-encoding" => present.content_encoding = true,
                 "expect" => present.expect = true,
+                "origin" => present.origin = true,
                 "x-request-id" => present.request_id = true,
                 _ => {}
             }
@@ -59,6 +61,7 @@ mod tests {
             (vec![header::AUTHORIZATION, header::COOKIE], Present { credentials: true, ..none }),
             (vec![header::CONTENT_ENCODING], Present { content_encoding: true, ..none }),
             (vec![header::EXPECT], Present { expect: true, ..none }),
+            (vec![header::ORIGIN], Present { origin: true, ..none }),
             (vec![names::REQUEST_ID], Present { request_id: true, ..none }),
             (vec![header::CONTENT_TYPE, header::HOST], none),
         ] {
