@@ -16,7 +16,7 @@ string_enum! {
     Role {
         /// May send any request.
         Operator = "operator",
-        /// May send only GET requests.
+        /// May send only GET requests and dry runs.
         Reader = "reader",
     }
 }

@@ -1,7 +1,14 @@
 //! `/admin/balance` and `/admin/rebalance/auto`.
 
+use crate::values::duration;
 use serde::{Deserialize, Serialize};
+use std::num::NonZeroU32;
+use std::ops::RangeInclusive;
+use std::time::Duration;
 use utoipa::ToSchema;
+
+const MAX_BUDGET: u32 = 60_000;
+const COOLDOWNS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(86_400);
 
 /// Configures automatic rebalancing. Omitted limits are unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -15,6 +22,18 @@ pub struct AutoRebalanceRequest {
     /// Minimum time between transfers of one stream, from `1s` to `1d`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cooldown: Option<String>,
+}
+
+/// Checks the transfers per minute.
+pub fn parse_budget(budget: u32) -> Result<NonZeroU32, String> {
+    let valid = NonZeroU32::new(budget).filter(|_| budget <= MAX_BUDGET);
+    valid.ok_or_else(|| format!("invalid budget {budget}: expected 1 to {MAX_BUDGET} transfers per minute"))
+}
+
+/// Parses the time between transfers of one stream.
+pub fn parse_cooldown(text: &str) -> Result<Duration, String> {
+    let valid = Some(duration(text)?).filter(|cooldown| COOLDOWNS.contains(cooldown));
+    valid.ok_or_else(|| format!("invalid cooldown `{text}`: expected 1s to 1d"))
 }
 
 /// The settings of automatic rebalancing.

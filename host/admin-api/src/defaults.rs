@@ -1,6 +1,8 @@
 //! `/admin/defaults`.
 
 use crate::query::unknown_parameter;
+use crate::values::seconds;
+use headwater_node_metadata::{self as model, MAX_CLOSE_AFTER, Retention};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -29,6 +31,25 @@ pub struct DefaultsRequest {
     /// second to 365 days. Requires cluster version 20.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub close_after: Option<String>,
+}
+
+impl DefaultsRequest {
+    /// Validates everything but the prefix.
+    pub fn settings(&self) -> Result<model::Defaults, String> {
+        let ttl = self.ttl.as_deref().map(seconds).transpose()?;
+        let age = self.retain_age.as_deref().map(seconds).transpose()?;
+        if [ttl, age, self.retain_bytes].contains(&Some(0)) {
+            return Err("a default of 0 would delete all new data: omit it to set no limit".to_owned());
+        }
+
+        let close_after = self.close_after.as_deref().map(seconds).transpose()?;
+        if close_after.is_some_and(|seconds| !(1..=MAX_CLOSE_AFTER).contains(&seconds)) {
+            return Err("`close_after` must be from 1s to 365d: omit it to set no limit".to_owned());
+        }
+
+        let added = model::DefaultsExtension { open_on_create: self.open_on_create, close_after };
+        Ok(model::Defaults { ttl, retention: Retention { age, bytes: self.retain_bytes }, added })
+    }
 }
 
 /// The settings that new streams below a prefix get unless their request has its own.

@@ -1,6 +1,9 @@
 //! `/admin/erasure`.
 
+use crate::values::duration;
+use headwater_node_metadata::erasure::{MAX_DEADLINE, MIN_DEADLINE};
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 use utoipa::ToSchema;
 
 /// Sets the time within which deleted data is erased.
@@ -22,4 +25,13 @@ pub struct Erasure {
     /// cluster version 18.
     #[schema(required)]
     pub erased_before_ms: Option<u64>,
+}
+
+/// Parses the deadline.
+pub fn deadline(text: &str) -> Result<Duration, String> {
+    let valid = duration(text).ok().filter(|it| (MIN_DEADLINE..=MAX_DEADLINE).contains(it));
+    valid.ok_or_else(|| {
+        "the deadline must be a time from 24h to 365d; to erase deleted data now, run `headwater purge`"
+            .to_owned()
+    })
 }

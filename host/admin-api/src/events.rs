@@ -21,7 +21,8 @@ pub struct Event {
     pub id: u64,
     /// When this node saw it, in milliseconds since the Unix epoch.
     pub time: u64,
-    /// The subject: `node`, `leader`, `policy`, `transfer`, `recovery` or `cluster`. Later versions may add more.
+    /// The subject: `node`, `leader`, `policy`, `transfer`, `recovery`, `cluster`, or `admin` for a request to this
+    /// node. Later versions may add more.
     pub kind: String,
     /// The node that it concerns, if any.
     #[schema(required)]

@@ -16,7 +16,7 @@ pub enum Exit {
     Replaced = 3,
     /// The session was evicted or sealed, or the node was removed, and it may not register again, or the cluster was restored.
     Fenced = 4,
-    /// The node's state has diverged from the cluster's.
+    /// The node's state has diverged from the cluster's, or a dry run has found that a file of settings differs.
     Differs = 5,
 }
 

@@ -53,3 +53,4 @@ pub mod values;
 
 pub use exit::Exit;
 pub use phase::Phase;
+pub use query::distinct_parameters;

@@ -13,7 +13,7 @@ pub(crate) fn flag(query: &str, name: &str) -> Result<bool, String> {
 }
 
 /// Parses a query string in which no parameter may be repeated.
-pub(crate) fn distinct_parameters(query: &str) -> Result<BTreeMap<Cow<'_, str>, Cow<'_, str>>, String> {
+pub fn distinct_parameters(query: &str) -> Result<BTreeMap<Cow<'_, str>, Cow<'_, str>>, String> {
     let mut parameters = BTreeMap::new();
     for (name, value) in url::form_urlencoded::parse(query.as_bytes()) {
         if parameters.insert(name.clone(), value).is_some() {

@@ -114,6 +114,12 @@ pub struct RehearsalRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub change: Option<NodeChange>,
+    /// Try the policy together with these changes, which would be made in this order before its activation.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nodes_before: Vec<NodeChange>,
+    /// Like `nodes_before`, for changes that would follow the activation.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nodes_after: Vec<NodeChange>,
 }
 
 /// Other slots or labels for a node. Omitted fields keep their value.
@@ -176,6 +182,9 @@ pub struct Rehearsal {
     /// A scenario file for `headwater policy test`, with a stream that the policy refuses or fails on in an outage.
     /// With `survive`, it is of an outage that fails the rehearsal.
     pub scenario: Option<String>,
+    /// With an `interim` regression, the position of the first change that leads to one, counted from 0 over
+    /// `nodes_before`, the activation and `nodes_after`.
+    pub unsafe_change: Option<usize>,
     /// The number of sampled streams and requests that have not been tried yet.
     #[serde(default)]
     pub remaining: u64,
@@ -247,6 +256,8 @@ string_enum! {
         Admitted = "admitted",
         /// The policy permits a node that the active one forbids for the stream.
         Permitted = "permitted",
+        /// Only between two changes, the stream has no node, or a node is permitted or forbidden for it.
+        Interim = "interim",
     }
 }
 

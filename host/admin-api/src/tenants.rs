@@ -107,7 +107,7 @@ pub struct Quota {
 }
 
 /// All quotas.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
 pub struct QuotaList {
     /// Ordered by prefix.

@@ -43,6 +43,11 @@ fn duration_term(term: &str) -> Result<Duration, String> {
     }
 }
 
+/// Parses a duration as whole seconds. It rounds up, so that nothing is trimmed early.
+pub fn seconds(text: &str) -> Result<u64, String> {
+    duration(text).map(|time| time.as_secs().saturating_add(u64::from(time.subsec_nanos() > 0)))
+}
+
 /// Formats a duration so that [`duration`] parses it.
 pub fn show_duration(duration: Duration) -> String {
     let ms = duration.as_millis();
@@ -143,6 +148,17 @@ pub fn labels(pairs: impl IntoIterator<Item = (String, String)>) -> Result<BTree
         0..=MAX_LABELS => Ok(labels),
         many => Err(format!("too many labels ({many}): a node can have at most {MAX_LABELS}")),
     }
+}
+
+/// Checks labels that were given as a table.
+pub fn label_table(table: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, String> {
+    for (key, value) in &table {
+        if key.contains('=') {
+            return Err(format!("invalid label key `{key}`: it contains an equals sign"));
+        }
+        label(&format!("{key}={value}"))?;
+    }
+    labels(table)
 }
 
 /// Parses a listen address: `127.0.0.1:4437`, `[::1]:4437`, `localhost:4437`, or `:4437` for

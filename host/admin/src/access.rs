@@ -2,12 +2,24 @@
 //! accepts local clients, except other origins' pages and webhooks, through which a remote party could reach it.
 
 use crate::Problem;
+use crate::body::RawBody;
+use crate::state::RouterState;
+use axum::body::Body;
+use axum::extract::{FromRequest, MatchedPath};
+use headwater_node_admin_api::rebalance::RebalanceRequest;
 use headwater_node_auth::{Identity, Refusal};
 use headwater_node_http::ClientAddress;
 use headwater_node_protocol::fields;
 use http::{HeaderMap, HeaderName, Method, Request, StatusCode, header};
 use std::net::IpAddr;
 use subtle::ConstantTimeEq;
+
+/// The routes that take a POST, but change nothing and show no stream data.
+pub(crate) const DRY_RUNS: [&str; 3] = [
+    "/admin/policies/{policy}/preview",
+    "/admin/policies/{policy}/rehearse",
+    "/admin/policies/{policy}/simulate",
+];
 
 /// Fails with 401 unless the request is authorized.
 pub(crate) fn check(token: Option<&str>, headers: &HeaderMap) -> Result<(), Problem> {
@@ -33,20 +45,35 @@ pub(crate) fn check(token: Option<&str>, headers: &HeaderMap) -> Result<(), Prob
     }
 }
 
-/// Admits a GET with the read-only token. Any other credential fails with `unauthorized`.
-pub(crate) fn check_reader(
-    token: Option<&str>,
-    method: &Method,
-    headers: &HeaderMap,
+/// Admits a GET or a dry run with the read-only token. Any other credential fails with `unauthorized`.
+pub(crate) async fn check_reader(
+    state: &RouterState,
+    request: &mut Request<Body>,
     unauthorized: Problem,
 ) -> Result<(), Problem> {
-    if token.is_none() || check(token, headers).is_err() {
+    let token = state.read_token.as_deref();
+    if token.is_none() || check(token, request.headers()).is_err() {
         return Err(unauthorized);
     }
-    match *method {
-        Method::GET => Ok(()),
-        _ => Err(Problem::new(StatusCode::FORBIDDEN, "this token is read-only")),
-    }
+
+    let route = request.extensions().get().map_or("", MatchedPath::as_str);
+    let only_reads = match *request.method() {
+        Method::GET => true,
+        Method::POST if route == "/admin/rebalance" => asks_for_dry_run(state, request).await,
+        Method::POST => DRY_RUNS.contains(&route),
+        _ => false,
+    };
+    only_reads.then_some(()).ok_or_else(|| Problem::new(StatusCode::FORBIDDEN, "this token is read-only"))
+}
+
+/// Reads the body of a rebalance, and puts it back.
+async fn asks_for_dry_run(state: &RouterState, request: &mut Request<Body>) -> bool {
+    let unread = Request::new(std::mem::take(request.body_mut()));
+    let Ok(body) = RawBody::from_request(unread, state).await else { return false };
+
+    let is_dry_run = body.json().is_ok_and(|RebalanceRequest { dry_run }| dry_run);
+    *request.body_mut() = body.0.into();
+    is_dry_run
 }
 
 /// Describes, for the log, a request that has failed these checks.

@@ -1,6 +1,7 @@
 //! Request bodies, with a size limit and a timeout, and JSON responses.
 
 use crate::Problem;
+use crate::audit::Arguments;
 use crate::state::RouterState;
 use axum::body::HttpBody;
 use axum::extract::{FromRequest, Request};
@@ -11,6 +12,7 @@ use http_body_util::{BodyExt, Full};
 use serde::de::DeserializeOwned;
 use serde::ser::Error;
 use serde::{Serialize, Serializer};
+use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeMap;
 
@@ -79,7 +81,16 @@ impl<T: DeserializeOwned> FromRequest<RouterState> for Json<T> {
     type Rejection = Problem;
 
     async fn from_request(request: Request, state: &RouterState) -> Result<Self, Problem> {
-        RawBody::from_request(request, state).await?.json().map(Self)
+        let arguments = Arguments::of(request.extensions());
+        let body = RawBody::from_request(request, state).await?;
+        let parsed = body.json()?;
+
+        if let Some(arguments) = arguments {
+            for (name, value) in body.json::<BTreeMap<String, Value>>().unwrap_or_default() {
+                arguments.add(&name, value);
+            }
+        }
+        Ok(Self(parsed))
     }
 }
 

@@ -2,9 +2,11 @@
 //!
 //! Unlike axum's `Path`, they do not percent-decode: `/a%2Fb` and `/a/b` are different streams.
 
+use crate::audit::{self, Arguments};
 use crate::state::RouterState;
 use crate::{AdminState, Problem};
 use axum::extract::{FromRequestParts, MatchedPath};
+use headwater_node_admin_api::distinct_parameters;
 use headwater_node_metadata::NodeId;
 use http::request::Parts;
 use http::{StatusCode, header};
@@ -32,7 +34,7 @@ impl FromRequestParts<RouterState> for PathParam {
         let template = parts.extensions.get().map_or("", MatchedPath::as_str);
         let mut segments = template.split('/').zip(parts.uri.path().split('/'));
         let value = segments.find_map(|(pattern, value)| pattern.starts_with('{').then_some(value));
-        Ok(Self(value.unwrap_or_default().to_owned()))
+        Ok(Self(audited(parts, value.unwrap_or_default())))
     }
 }
 
@@ -56,7 +58,28 @@ impl FromRequestParts<RouterState> for StreamName {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &RouterState) -> Result<Self, Problem> {
-        parts.extensions.remove().ok_or_else(|| Problem::internal("route has no stream parameter"))
+        let name = parts.extensions.get::<Self>();
+        let name = name.ok_or_else(|| Problem::internal("route has no stream parameter"))?;
+        Ok(Self(audited(parts, &name.0)))
+    }
+}
+
+/// Passes a path parameter to the audit record.
+fn audited(parts: &Parts, value: &str) -> String {
+    if let Some(arguments) = Arguments::of(&parts.extensions) {
+        arguments.add(audit::PATH, value);
+    }
+    value.to_owned()
+}
+
+/// Whether the request has `Prefer: return=minimal` (RFC 7240).
+pub(crate) struct PrefersMinimal(pub bool);
+
+impl FromRequestParts<RouterState> for PrefersMinimal {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &RouterState) -> Result<Self, Problem> {
+        Ok(Self(parts.headers.get_all("prefer").iter().any(|value| value == "return=minimal")))
     }
 }
 
@@ -83,6 +106,14 @@ impl<T: FromStr<Err = String>> FromRequestParts<RouterState> for Query<T> {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &RouterState) -> Result<Self, Problem> {
-        parts.uri.query().unwrap_or_default().parse().map(Self).map_err(Problem::bad)
+        let text = parts.uri.query().unwrap_or_default();
+        let query = text.parse().map_err(Problem::bad)?;
+
+        if let Some(arguments) = Arguments::of(&parts.extensions) {
+            for (name, value) in distinct_parameters(text).unwrap_or_default() {
+                arguments.add(&name, value);
+            }
+        }
+        Ok(Self(query))
     }
 }

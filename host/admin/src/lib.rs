@@ -6,6 +6,7 @@
 #![warn(unreachable_pub)]
 
 mod access;
+mod audit;
 mod body;
 mod dashboard;
 mod deadline;

@@ -24,7 +24,7 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 pub struct Settings {
     /// If set, requests must present it as a bearer token.
     pub token: Option<String>,
-    /// Also accepted, for GET requests only.
+    /// Also accepted, for GET requests and dry runs only.
     pub read_token: Option<String>,
     /// Whether the listener uses TLS, in which case it also offers HTTP/2.
     pub https: bool,
@@ -49,6 +49,8 @@ impl Settings {
             token: self.token.map(Arc::from),
             read_token: self.read_token.map(Arc::from),
             refusals: Arc::new(RefusalLog::new("refused an admin request")),
+            reader_turn: Arc::default(),
+            last_poll: Arc::default(),
             client_timeout: self.client_timeout,
             node: Arc::default(),
             vote_gate: Arc::default(),

@@ -99,8 +99,9 @@ error_responses! {
 /// Completes the operations of the route table and encodes the document.
 pub(crate) fn render(operations: OpenApi) -> String {
     let mut document = Preamble::openapi().merge_from(operations);
-    for item in document.paths.paths.values_mut() {
-        for change in [&mut item.post, &mut item.put, &mut item.delete].into_iter().flatten() {
+    for (path, item) in &mut document.paths.paths {
+        let changes = [&mut item.post, &mut item.put, &mut item.delete].into_iter().flatten();
+        for change in changes.filter(|_| !crate::access::DRY_RUNS.contains(&path.as_str())) {
             change.responses.responses.extend(Forbidden::responses());
         }
         let operations = [&mut item.get, &mut item.post, &mut item.put, &mut item.delete];

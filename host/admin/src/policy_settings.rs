@@ -11,6 +11,7 @@ use headwater_node_metadata::version::{V15, V16};
 use headwater_node_metadata::{Digest, Placement, View};
 use headwater_node_policy::{CheckError, Planner, rules, shipped};
 use http::StatusCode;
+use std::sync::Arc;
 
 /// What a request says about a policy's settings.
 #[derive(Clone, Copy, Default)]
@@ -150,14 +151,18 @@ async fn check_rules(state: &AdminState, policy: Digest, config: &Config) -> Res
 }
 
 /// A compiled policy's warnings about a configuration on the nodes that accept streams.
-pub(crate) async fn warnings(state: &AdminState, policy: Digest, config: &Config) -> Vec<String> {
+pub(crate) async fn warnings(
+    state: &AdminState,
+    view: &Arc<View>,
+    policy: Digest,
+    config: &Config,
+) -> Vec<String> {
     if !state.policies.is_configurable(policy) {
         return Vec::new();
     }
-    let view = state.metadata.view();
     let policies = state.policies.clone();
     let config = config.clone();
-    let evaluation = state.controller.evaluate(&view, move |view, _| {
+    let evaluation = state.controller.evaluate(view, move |view, _| {
         let trial = policies.trial(policy, &config).ok()?;
         let mut warnings = trial.warnings(&view.candidates(trial.description().needs));
         if trial.description().name == "rules" {

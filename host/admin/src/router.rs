@@ -4,10 +4,11 @@
 
 use crate::extract::StreamName;
 use crate::state::RouterState;
-use crate::{Problem, access, quorum};
+use crate::{Problem, access, audit, quorum};
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::middleware::{from_fn_with_state, map_request_with_state};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
 use axum::routing::{MethodRouter, any, any_service};
 use http::{Method, Uri};
 use std::sync::Arc;
@@ -47,7 +48,7 @@ impl RouteTable {
         for route in self.resources {
             let path = path(&route);
             let allow = allowed_methods(&route);
-            let handlers = reject_other_methods(route, allow);
+            let handlers = complete(route, allow, state);
             // An empty last parameter is the handler's to reject, but axum would not match it.
             if let Some((prefix, _)) = path.rsplit_once('{').filter(|_| path.ends_with('}')) {
                 router = router.route(prefix, handlers.clone());
@@ -61,7 +62,7 @@ impl RouteTable {
             .route(&format!("{STREAMS}/{{*stream}}"), streams)
             .fallback(not_found)
             .layer(from_fn_with_state(state.clone(), quorum::limit_wait))
-            .layer(map_request_with_state(state.clone(), admit));
+            .layer(from_fn_with_state(state.clone(), admit));
 
         // A layer does not apply to routes that are added after it.
         for route in self.probes {
@@ -78,23 +79,29 @@ impl RouteTable {
     }
 }
 
-async fn admit(State(state): State<RouterState>, request: Request) -> Result<Request, Problem> {
-    let authorized = access::check(state.token.as_deref(), request.headers()).or_else(|problem| {
-        access::check_reader(state.read_token.as_deref(), request.method(), request.headers(), problem)
-    });
-    if let Err(problem) = authorized {
-        state.refusals.record(state.env.clock.monotonic(), &access::refusal(&request, &problem));
-        return Err(problem);
+async fn admit(
+    State(state): State<RouterState>,
+    mut request: Request,
+    next: Next,
+) -> Result<Response, Problem> {
+    let mut is_dry_run_of_reader = false;
+    if let Err(unauthorized) = access::check(state.token.as_deref(), request.headers()) {
+        if let Err(problem) = access::check_reader(&state, &mut request, unauthorized).await {
+            state.refusals.record(state.env.clock.monotonic(), &access::refusal(&request, &problem));
+            return Err(problem);
+        }
+        is_dry_run_of_reader = request.method() != Method::GET;
     }
 
     state.node()?;
-    Ok(request)
+    let _turn = if is_dry_run_of_reader { Some(state.reader_turn.lock().await) } else { None };
+    Ok(next.run(request).await)
 }
 
 /// Routes everything below `/admin/streams/`, because axum cannot match a suffix after a wildcard.
 fn stream_dispatcher(stream: Route, actions: Vec<Route>, state: &RouterState) -> MethodRouter<RouterState> {
     let service =
-        |route, allow: &str| reject_other_methods(route, allow.to_owned()).with_state::<()>(state.clone());
+        |route, allow: &str| complete(route, allow.to_owned(), state).with_state::<()>(state.clone());
     let prefix = path(&stream);
     let action = |route| (path(&route).split_off(prefix.len()), service(route, "GET, POST"));
     let actions: Arc<[_]> = actions.into_iter().map(action).collect();
@@ -119,15 +126,32 @@ fn path((_, paths, _): &Route) -> String {
     paths.paths.keys().cloned().collect()
 }
 
-/// The value of the `Allow` header.
-fn allowed_methods((_, paths, _): &Route) -> String {
+/// The methods of a route, each with the id of its operation.
+fn operations((_, paths, _): &Route) -> impl Iterator<Item = (Method, String)> {
     let methods = paths.paths.values().flat_map(|item| {
-        [("GET", &item.get), ("POST", &item.post), ("PUT", &item.put), ("DELETE", &item.delete)]
+        [
+            (Method::GET, &item.get),
+            (Method::POST, &item.post),
+            (Method::PUT, &item.put),
+            (Method::DELETE, &item.delete),
+        ]
     });
-    methods.filter_map(|(name, operation)| operation.is_some().then_some(name)).collect::<Vec<_>>().join(", ")
+    methods.filter_map(|(method, operation)| {
+        Some((method, operation.as_ref()?.operation_id.clone().unwrap_or_default()))
+    })
 }
 
-fn reject_other_methods((_, _, handlers): Route, allow: String) -> MethodRouter<RouterState> {
+/// The value of the `Allow` header.
+fn allowed_methods(route: &Route) -> String {
+    Vec::from_iter(operations(route).map(|(method, _)| method.to_string())).join(", ")
+}
+
+/// Adds the audit of changes to the handlers of a route, and rejects other methods.
+fn complete(route: Route, allow: String, state: &RouterState) -> MethodRouter<RouterState> {
+    let audited = audit::Operations::new(&path(&route), operations(&route));
+    let (_, _, handlers) = route;
+    let handlers = handlers.route_layer(from_fn_with_state((state.clone(), audited), audit::record));
+
     let reject = |method: Method, uri: Uri| async move { Problem::method(&method, uri.path(), allow) };
     // By default axum serves HEAD with the GET handler and adds its own `Allow`, even to a 401. `any` omits it.
     any(reject.clone()).head(reject).merge(handlers)

@@ -60,9 +60,13 @@ pub struct AdminState {
 pub(crate) struct RouterState {
     pub env: Env,
     pub token: Option<Arc<str>>,
-    /// Permits only GET.
+    /// Permits only GET and dry runs.
     pub read_token: Option<Arc<str>>,
+    /// Dry runs with the read-only token take turns, so that an operator's change waits for at most one of them.
+    pub reader_turn: Arc<tokio::sync::Mutex<()>>,
     pub refusals: Arc<RefusalLog>,
+    /// The audit record of the last request of a kind that clients repeat.
+    pub last_poll: Arc<Mutex<String>>,
     pub client_timeout: Duration,
     /// Empty until Raft has started.
     pub node: Arc<ArcSwapOption<AdminState>>,

@@ -74,6 +74,7 @@ pub struct AdminClient {
     prefix: OnceLock<String>,
     token: Token,
     timeout: Duration,
+    prefers_minimal: bool,
 }
 
 /// An admin API response.
@@ -159,13 +160,26 @@ impl AdminClient {
         let base = parse_url(&node_url(url)?)?;
         let token = admin_token(&env, token_file, &base)?;
         let transport = Transport::new(Connector::new(env.clone(), roots).with_proxies(Proxies::from_env()));
-        Ok(AdminClient { env, transport, base, prefix: OnceLock::new(), token, timeout: DEFAULT_TIMEOUT })
+        Ok(AdminClient {
+            env,
+            transport,
+            base,
+            prefix: OnceLock::new(),
+            token,
+            timeout: DEFAULT_TIMEOUT,
+            prefers_minimal: false,
+        })
     }
 
     /// Sets the request timeout. The default is 30 s.
     pub fn timeout(mut self, timeout: Duration) -> AdminClient {
         self.timeout = timeout;
         self
+    }
+
+    /// Asks that the removal of a quota or of defaults does not list all that remain.
+    pub(crate) fn with_minimal_responses(self) -> AdminClient {
+        AdminClient { prefers_minimal: true, ..self }
     }
 
     /// Sends a request and returns the response, whatever its status.
@@ -303,6 +317,9 @@ impl AdminClient {
         let mut request = Request::builder().method(method).uri(uri.build()?);
         if let Some(token) = self.token.current() {
             request = request.header(header::AUTHORIZATION, token);
+        }
+        if self.prefers_minimal {
+            request = request.header("prefer", "return=minimal");
         }
         let response = self.transport.send(request.body(body)?).await.map_err(|it| remedy::admin(&it))?;
         let (head, body) = response.into_parts();

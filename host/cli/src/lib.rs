@@ -39,6 +39,7 @@ mod rehearsal;
 mod remedy;
 mod secrets;
 mod serve;
+mod settings;
 mod shutdown;
 mod store_owner;
 mod stream;
@@ -114,6 +115,19 @@ enum Command {
     Purge(purge::PurgeArgs),
     /// Show or set the deadline for erasing deleted data from the stores. The default is 24 hours.
     Erasure(erasure::ErasureArgs),
+    /// Print the cluster's settings as a file for `apply`.
+    ///
+    /// The file has the nodes' slots and labels, the policy, automatic rebalancing, the deadline for erasure, defaults
+    /// and quotas, but no tokens. It names your own component by its digest, and `policy pull` saves that component.
+    Export {
+        #[command(flatten)]
+        admin: client::AdminFlags,
+    },
+    /// Make the cluster's settings match a file, such as one from `export`.
+    ///
+    /// Validates the file, rehearses the changes of nodes and of the policy together, and prints the plan before it
+    /// changes a setting. A section that the file omits is left alone. To complete an interrupted run, repeat it.
+    Apply(settings::ApplyArgs),
     /// Create, list and revoke the access tokens of stream clients.
     Token(token::TokenArgs),
     /// Check and finalize a rolling upgrade.
@@ -245,6 +259,8 @@ async fn dispatch(command: Command, env: Env) -> anyhow::Result<ExitCode> {
         Command::Quota(args) => quota::run(args, env).boxed_local(),
         Command::Purge(args) => purge::run(args, env).boxed_local(),
         Command::Erasure(args) => erasure::run(args, env).boxed_local(),
+        Command::Export { admin } => settings::export(admin, env).boxed_local(),
+        Command::Apply(args) => settings::apply(args, env).boxed_local(),
         Command::Token(args) => token::run(args, env).boxed_local(),
         Command::Upgrade(args) => upgrade::run(args, env).boxed_local(),
         Command::Restore(args) => restore::run(args, env).boxed_local(),

@@ -10,6 +10,7 @@
 
 mod causes;
 mod groups;
+mod interim;
 mod layout;
 mod made_up;
 mod moves;
@@ -73,6 +74,8 @@ pub struct Findings {
     pub outages: Vec<Outage>,
     /// A scenario file with a stream that an outage strands.
     pub scenario: Option<String>,
+    /// The position of the first state between two changes that has a regression.
+    pub unsafe_change: Option<usize>,
 }
 
 impl Findings {

@@ -305,10 +305,14 @@ pub fn has_zones(view: &View) -> bool {
     view.registered_nodes().any(|node| !node.zone().is_empty())
 }
 
-/// Whether both views have the same policy and settings.
+/// Whether both views have the same policy and settings, and their nodes the same slots and labels.
 pub(super) fn is_unchanged(active: &View, next: &View) -> bool {
     active.active_policy().policy == next.active_policy().policy
         && active.policy_settings() == next.policy_settings()
+        && active
+            .nodes()
+            .zip(next.nodes())
+            .all(|(old, new)| old.slots == new.slots && old.labels == new.labels)
 }
 
 /// The running node that has a stream placed or open.

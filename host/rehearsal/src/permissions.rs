@@ -119,7 +119,7 @@ impl<'a> Permissions<'a> {
         lifted
     }
 
-    fn nodes_for(&self, case: &Case) -> Vec<NodeId> {
+    pub(crate) fn nodes_for(&self, case: &Case) -> Vec<NodeId> {
         if case.is_configured || self.nodes.len() <= NODES_PER_STREAM {
             return self.nodes.clone();
         }

@@ -1,6 +1,7 @@
 //! Places a sample of streams with both policies, and under outages.
 
 use super::groups::limit_lines;
+use super::interim::Interim;
 use super::moves::Moves;
 use super::outages::{OutageOptions, Outages, is_unchanged};
 use super::permissions::Permissions;
@@ -16,10 +17,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Compares the policy of `next` with that of `active`, and tries outages under it, while `has_time` returns true.
-/// Both must be compiled.
+/// Both must be compiled. `between` are the states on the way, if nodes change too.
 pub fn placements(
     policies: &Policies,
     active: &View,
+    between: &[View],
     next: &View,
     options: OutageOptions,
     from: SampleCursor,
@@ -48,6 +50,7 @@ pub fn placements(
     let rule_names = if compares { names_of_rules(policies, next) } else { BTreeSet::new() };
     let mut moves = Moves::default();
     let mut permissions = Permissions::new(&planner, active, next);
+    let interim = Interim { placement: &planner, ends: [active, next], states: between };
     findings.try_each(cases, name, has_time, |findings, case| {
         let proposer = case.proposer.unwrap_or(nodes[findings.cursor.tried as usize % nodes.len()].id);
         let outage = may_exist(&case).then(|| outages.try_stream(&case, proposer)).flatten();
@@ -66,6 +69,7 @@ pub fn placements(
         if compares {
             permissions.try_stream(findings, &case, proposer);
         }
+        interim.try_stream(findings, &case.stream, proposer, &permissions.nodes_for(&case));
 
         if let Some((situation, decision)) = regression {
             let is_guess = case.is_made_up && !rule_names.contains(&*case.stream.name);

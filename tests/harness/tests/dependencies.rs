@@ -40,7 +40,7 @@ const LAYERS: &[(&str, &str)] = &[
         "admin admin-api archive auth control http peer policy protocol raft restore store stream subscriptions tls traces \
          transport",
     ),
-    ("cli", "admin-api client policy protocol restore rehearsal server store tls"),
+    ("cli", "admin-api auth client policy protocol restore rehearsal server store tls"),
 ];
 
 /// The crates that every layer may use. They use no other host crate.

@@ -17,7 +17,7 @@ fn version(number: u8) -> Result<Vec<u8>> {
 }
 
 /// Returns what the script has printed to stderr.
-async fn run_script(node: &Node, args: [&str; 4]) -> Result<String> {
+async fn run_script(node: &Node, args: [&str; 2]) -> Result<String> {
     let output = tokio::process::Command::new(format!("{ROOT}/docs/examples/deploy-policy"))
         .args(args)
         .env("PATH", Path::new(env!("CARGO_BIN_EXE_headwater")).parent().context("no directory")?)
@@ -31,9 +31,10 @@ async fn run_script(node: &Node, args: [&str; 4]) -> Result<String> {
 async fn deploy(cluster: &Cluster, number: u8) -> Result<String> {
     let component = cluster.dir().join("policy.wasm");
     std::fs::write(&component, version(number)?)?;
-    let scenario = format!("{ROOT}/guest/highest-id/scenarios/highest.toml");
+    let file = cluster.dir().join("cluster.toml");
+    std::fs::write(&file, "[policy]\nname = 'mine'\npath = 'policy.wasm'")?;
     let node = cluster.node(1 + u64::from(number % 2));
-    run_script(node, ["mine", &component.to_string_lossy(), "/dev/null", &scenario]).await
+    run_script(node, ["apply", &file.to_string_lossy()]).await
 }
 
 #[test]
@@ -79,12 +80,12 @@ fn a_constraint_holds_if_its_only_node_fails_right_after_the_script() {
     run(async {
         let cluster = headwater_harness::cluster!().slow_eviction().start().await?;
         let node = cluster.node(1);
-        node.command(&["label", "3", "land=de"]).await?;
-        let rules = cluster.dir().join("rules.toml").display().to_string();
-        let scenario = cluster.dir().join("scenario.toml").display().to_string();
-        std::fs::write(&rules, RULES)?;
-        std::fs::write(&scenario, SCENARIO)?;
-        let printed = run_script(node, ["rules", "builtin:rules", &rules, &scenario]).await?;
+        let file = cluster.dir().join("cluster.toml").display().to_string();
+        std::fs::write(&file, "nodes.3.labels.land = 'de'\npolicy.path = 'rules.toml'")?;
+        std::fs::write(cluster.dir().join("rules.toml"), RULES)?;
+        std::fs::create_dir(cluster.dir().join("scenarios"))?;
+        std::fs::write(cluster.dir().join("scenarios/abroad.toml"), SCENARIO)?;
+        let printed = run_script(node, ["apply", &file]).await?;
         ensure!(printed.contains("1 of 1 case") && !printed.contains("probation"), "{printed}");
         ensure!(placed_stream(&cluster, node, "/de/a").await? == 3);
 
@@ -107,6 +108,40 @@ fn a_constraint_holds_if_its_only_node_fails_right_after_the_script() {
             list["settings"]["config"] == RULES && list["settings"]["probation_until_ms"].is_null(),
             "{list}"
         );
+        Ok(())
+    });
+}
+
+#[test]
+fn the_example_file_is_checked_and_applied_and_the_log_has_each_change() {
+    run(async {
+        let cluster = headwater_harness::cluster!().start().await?;
+        let node = cluster.node(1);
+        let file = format!("{ROOT}/docs/examples/cluster.toml");
+        let before = node.command(&["export"]).await?;
+        run_script(node, ["check", &file]).await?;
+        ensure!(node.command(&["export"]).await? == before);
+        run_script(node, ["apply", &file]).await?;
+        node.command(&["apply", &file, "--prune", "--dry-run"]).await?;
+
+        placed_stream(&cluster, node, "/eu/a").await?;
+        node.command(&["retain", "/eu/a", "--bytes", "5"]).await?;
+        let token = node.command(&["token", "create", "--prefix", "/", "--allow", "read"]).await?;
+        let forged = serde_json::json!({ "labels": { "a": "\u{202e}\u{2028}b" } });
+        node.admin().post("/admin/nodes/1", &forged).await?.expect(200)?;
+
+        let log = eventually("the last change in the log", || async {
+            Some(node.log()).filter(|log| log.contains("202e")).context("no such line")
+        })
+        .await?;
+        let changes = Vec::from_iter(log.lines().filter(|line| line.contains("admin change")));
+        for texts in
+            [["activatePolicy", "config_digest"], ["setQuota", "/tenants/large/"], ["retain", "/eu/a"]]
+        {
+            let line = changes.iter().find(|line| texts.iter().all(|text| line.contains(text)));
+            ensure!(line.is_some_and(|it| it.contains("200 OK") && it.contains("127.0.0.1")), "{changes:#?}");
+        }
+        ensure!(!log.contains(token.trim()) && !log.contains(['\u{202e}', '\u{2028}']), "{log}");
         Ok(())
     });
 }

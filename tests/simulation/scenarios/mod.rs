@@ -19,6 +19,7 @@ mod protocol;
 mod reads;
 mod recovery;
 mod requests;
+mod settings;
 mod single;
 mod start;
 mod storage;

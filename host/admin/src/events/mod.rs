@@ -1,4 +1,4 @@
-//! Records recent changes of the cluster by comparing views.
+//! Records recent changes of the cluster by comparing views, and the admin requests that `audit.rs` reports.
 
 mod changes;
 
@@ -11,6 +11,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 const CAPACITY: usize = 500;
+const REQUEST: &str = "admin";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The most recent events.
@@ -29,11 +30,19 @@ impl EventLog {
         Events { since: self.since, events }
     }
 
+    pub(crate) fn add_request(&self, time: u64, message: String) {
+        self.push(time, Change::new(REQUEST, None, message));
+    }
+
     fn push(&self, time: u64, Change { kind, node, message }: Change) {
         let mut events = self.events.lock();
         let id = events.back().map_or(1, |last| last.id + 1);
         if events.len() == CAPACITY {
-            events.pop_front();
+            // Thousands of new quotas must not displace everything else.
+            let is_request = |event: &Event| event.kind == REQUEST;
+            let is_crowded = events.iter().filter(|event| is_request(event)).count() > CAPACITY / 2;
+            let oldest = events.iter().position(|event| !is_crowded || is_request(event));
+            events.remove(oldest.unwrap_or_default());
         }
         events.push_back(Event { id, time, kind: kind.to_owned(), node: node.map(|node| node.0), message });
     }
@@ -75,5 +84,17 @@ mod tests {
         let ids = |after| Vec::from_iter(log.after(after).events.iter().map(|event| event.id));
         assert_eq!(ids(0), Vec::from_iter(3..=502));
         assert_eq!(ids(500), [501, 502]);
+    }
+
+    #[test]
+    fn requests_do_not_displace_other_events() {
+        let log = EventLog::new(0);
+        log.push(0, Change::new("node", None, String::new()));
+        for time in 0..2 * CAPACITY as u64 {
+            log.add_request(time, String::new());
+        }
+
+        let events = log.after(0).events;
+        assert_eq!((events.len(), events[0].id, events[1].id), (CAPACITY, 1, 503));
     }
 }

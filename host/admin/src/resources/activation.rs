@@ -100,7 +100,8 @@ pub(crate) async fn activate(
         propose(&state, Command::LimitFaults { policy, faults }).await?;
     }
 
-    response.0.warnings = policy_settings::warnings(&state, policy, &settings.config).await;
+    response.0.warnings =
+        policy_settings::warnings(&state, &state.metadata.view(), policy, &settings.config).await;
     for warning in &response.0.warnings {
         tracing::warn!(%policy, %warning, "the active policy warns about its configuration");
     }
@@ -224,9 +225,7 @@ async fn switch(
         state.env.clock.sleep(SWITCH_POLL_INTERVAL).await;
     }
 
-    let active = describe(state, policy);
-    tracing::info!(name = %active.name, %policy, "policy activated");
-    Ok(Json(active))
+    Ok(Json(describe(state, policy)))
 }
 
 fn active_label(state: &AdminState) -> String {

@@ -6,17 +6,12 @@ use crate::metadata::{latest_view, propose};
 use crate::openapi::Conflict;
 use crate::{AdminState, Problem};
 use headwater_node_admin_api::balance::{
-    AffectedStream, AffectedStreams, AutoRebalance, AutoRebalanceRequest, Balance,
+    AffectedStream, AffectedStreams, AutoRebalance, AutoRebalanceRequest, Balance, parse_budget,
+    parse_cooldown,
 };
-use headwater_node_admin_api::values::{duration, show_duration};
+use headwater_node_admin_api::values::show_duration;
 use headwater_node_metadata::{self as model, Command, View};
 use headwater_node_peer::{BalanceReport, StreamSample};
-use std::num::NonZeroU32;
-use std::ops::RangeInclusive;
-use std::time::Duration;
-
-const MAX_BUDGET: u32 = 60_000;
-const COOLDOWNS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(86_400);
 
 /// Turn automatic rebalancing on or off
 ///
@@ -41,18 +36,7 @@ pub(crate) async fn set_auto(
         cooldown: cooldown.unwrap_or(current.cooldown),
     };
     propose(&state, Command::SetAutoRebalance(settings)).await?;
-    tracing::info!(?settings, "configured automatic rebalancing");
     Ok(Json(describe(settings)))
-}
-
-fn parse_budget(budget: u32) -> Result<NonZeroU32, String> {
-    let valid = NonZeroU32::new(budget).filter(|_| budget <= MAX_BUDGET);
-    valid.ok_or_else(|| format!("invalid budget {budget}: expected 1 to {MAX_BUDGET} transfers per minute"))
-}
-
-fn parse_cooldown(text: &str) -> Result<Duration, String> {
-    let valid = Some(duration(text)?).filter(|cooldown| COOLDOWNS.contains(cooldown));
-    valid.ok_or_else(|| format!("invalid cooldown `{text}`: expected 1s to 1d"))
 }
 
 /// Get refused streams, policy violations and the state of automatic rebalancing

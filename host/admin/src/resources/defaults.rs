@@ -1,15 +1,14 @@
 //! The settings of new streams, by prefix.
 
-use super::retention::parse_seconds;
 use crate::Problem;
 use crate::body::Json;
-use crate::extract::{LocalNode, Query};
+use crate::extract::{LocalNode, PrefersMinimal, Query};
 use crate::metadata::{latest_view, propose};
 use crate::openapi::{BadRequest, Conflict, NotFound};
 use headwater_node_admin_api::defaults::{Defaults, DefaultsList, DefaultsRequest, PrefixQuery};
 use headwater_node_admin_api::values::show_duration;
 use headwater_node_auth::Prefix;
-use headwater_node_metadata::{self as model, Command, MAX_CLOSE_AFTER, Outcome, Retention, View};
+use headwater_node_metadata::{self as model, Command, Outcome, View};
 use std::time::Duration;
 
 /// List the defaults of new streams
@@ -38,19 +37,8 @@ pub(crate) async fn set(
     Json(request): Json<DefaultsRequest>,
 ) -> Result<Json<Defaults>, Problem> {
     let prefix = canonical(&request.prefix)?;
-    let ttl = request.ttl.as_deref().map(parse_seconds).transpose()?;
-    let age = request.retain_age.as_deref().map(parse_seconds).transpose()?;
-    if [ttl, age, request.retain_bytes].contains(&Some(0)) {
-        return Err(Problem::bad("a default of 0 would delete all new data: omit it to set no limit"));
-    }
-    let close_after = request.close_after.as_deref().map(parse_seconds).transpose()?;
-    if close_after.is_some_and(|seconds| !(1..=MAX_CLOSE_AFTER).contains(&seconds)) {
-        return Err(Problem::bad("`close_after` must be from 1s to 365d: omit it to set no limit"));
-    }
-    let added = model::DefaultsExtension { open_on_create: request.open_on_create, close_after };
-    let defaults = model::Defaults { ttl, retention: Retention { age, bytes: request.retain_bytes }, added };
+    let defaults = request.settings().map_err(Problem::bad)?;
     propose(&state, Command::SetDefaults { prefix: prefix.clone(), defaults: Some(defaults) }).await?;
-    tracing::info!(%prefix, ?defaults, "set the defaults of a prefix");
     Ok(Json(describe(&prefix, defaults)))
 }
 
@@ -63,13 +51,14 @@ pub(crate) async fn set(
     operation_id = "removeDefaults",
     params(PrefixQuery),
     responses(
-        (status = 200, body = DefaultsList, description = "The remaining defaults."),
+        (status = 200, body = DefaultsList, description = "The remaining defaults, or none with `Prefer: return=minimal`."),
         BadRequest, NotFound, Conflict,
     ),
 )]
 pub(crate) async fn remove(
     LocalNode(state): LocalNode,
     Query(query): Query<PrefixQuery>,
+    PrefersMinimal(is_minimal): PrefersMinimal,
 ) -> Result<Json<DefaultsList>, Problem> {
     let prefix = canonical(&query.prefix)?;
     let outcome = propose(&state, Command::SetDefaults { prefix: prefix.clone(), defaults: None }).await?;
@@ -78,8 +67,11 @@ pub(crate) async fn remove(
             "prefix {prefix} has no defaults: see `headwater defaults list`"
         )));
     }
-    tracing::info!(%prefix, "removed the defaults of a prefix");
-    Ok(describe_all(&state.metadata.view()))
+    Ok(if is_minimal {
+        Json(DefaultsList { defaults: Vec::new() })
+    } else {
+        describe_all(&state.metadata.view())
+    })
 }
 
 pub(crate) fn canonical(prefix: &str) -> Result<String, Problem> {

@@ -5,9 +5,8 @@ use crate::body::Json;
 use crate::extract::LocalNode;
 use crate::metadata::{latest_view, propose};
 use crate::openapi::Conflict;
-use headwater_node_admin_api::erasure::{Erasure, ErasureRequest};
-use headwater_node_admin_api::values::duration;
-use headwater_node_metadata::erasure::{ErasureCommand, MAX_DEADLINE, MIN_DEADLINE};
+use headwater_node_admin_api::erasure::{Erasure, ErasureRequest, deadline};
+use headwater_node_metadata::erasure::ErasureCommand;
 use headwater_node_metadata::{Command, View};
 
 /// Get the deadline for erasing deleted data
@@ -35,14 +34,8 @@ pub(crate) async fn set(
     LocalNode(state): LocalNode,
     Json(request): Json<ErasureRequest>,
 ) -> Result<Json<Erasure>, Problem> {
-    let deadline = duration(&request.deadline).ok().filter(|it| (MIN_DEADLINE..=MAX_DEADLINE).contains(it));
-    let deadline = deadline.ok_or_else(|| {
-        Problem::bad(
-            "the deadline must be a time from 24h to 365d; to erase deleted data now, run `headwater purge`",
-        )
-    })?;
+    let deadline = deadline(&request.deadline).map_err(Problem::bad)?;
     propose(&state, Command::Erasure(ErasureCommand::SetDeadline(deadline))).await?;
-    tracing::info!(?deadline, "set the deadline for erasure");
     Ok(describe(&state.metadata.view()))
 }
 

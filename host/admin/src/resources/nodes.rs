@@ -12,7 +12,7 @@ use headwater_node_admin_api::nodes::{
 use headwater_node_admin_api::values;
 use headwater_node_control::movement;
 use headwater_node_metadata::{self as model, Command, NodeId, View};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// List nodes
 #[utoipa::path(
@@ -80,7 +80,7 @@ pub(crate) async fn update(
     if slots.is_none() && labels.is_none() && draining.is_none() {
         return Err(Problem::bad("nothing to change: set slots, labels or draining"));
     }
-    let labels = labels.map(validate_labels).transpose().map_err(Problem::bad)?;
+    let labels = labels.map(values::label_table).transpose().map_err(Problem::bad)?;
     find(&*latest_view(&state).await, id)?;
     propose(&state, Command::SetNode { node: id, slots, labels, draining }).await?;
     let mut view = state.metadata.view();
@@ -91,16 +91,6 @@ pub(crate) async fn update(
     }
     state.controller.movement.look(&view);
     Ok(Json(describe(&state, &view, &state.metadata.present_nodes(), find(&view, id)?, is_stale(&state))))
-}
-
-pub(super) fn validate_labels(labels: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, String> {
-    for (key, value) in &labels {
-        if key.contains('=') {
-            return Err(format!("invalid label key `{key}`: it contains an equals sign"));
-        }
-        values::label(&format!("{key}={value}"))?;
-    }
-    values::labels(labels)
 }
 
 /// End a node's session
@@ -130,7 +120,6 @@ pub(crate) async fn evict(
         )));
     }
     propose(&state, Command::Evict { session, silent: false }).await?;
-    tracing::info!(%session, "session evicted on request");
     Ok(Json(Eviction { id: id.0, epoch: session.epoch.0, state: NodeState::Evicted }))
 }
 

@@ -18,9 +18,7 @@ use headwater_node_metadata::{Command, PinCommand};
     responses((status = 200, body = Pin, description = "The pin is in the metadata archive."), Conflict),
 )]
 pub(crate) async fn acquire(LocalNode(state): LocalNode) -> Result<Json<Pin>, Problem> {
-    let pin = change(&state, state.env.entropy.u64(), PinCommand::Acquire).await?;
-    tracing::info!(pin = pin.0.id, "suspended garbage collection for a backup");
-    Ok(pin)
+    change(&state, state.env.entropy.u64(), PinCommand::Acquire).await
 }
 
 /// Renew a pin
@@ -55,9 +53,7 @@ pub(crate) async fn release(
     LocalNode(state): LocalNode,
     PathParam(id): PathParam,
 ) -> Result<Json<Pin>, Problem> {
-    let pin = change(&state, parse_id(&id)?, PinCommand::Release).await?;
-    tracing::info!(pin = pin.0.id, "released the pin of a backup");
-    Ok(pin)
+    change(&state, parse_id(&id)?, PinCommand::Release).await
 }
 
 async fn change(state: &AdminState, id: u64, command: fn(u64) -> PinCommand) -> Result<Json<Pin>, Problem> {

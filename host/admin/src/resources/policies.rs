@@ -225,7 +225,6 @@ pub(crate) async fn store(
         component,
     };
     propose(state, command).await?;
-    tracing::info!(%name, %digest, "policy pushed");
 
     let pushed = PushedPolicy {
         digest: digest.to_string(),

@@ -44,14 +44,14 @@ pub(crate) async fn run(
     let policy = resolve(&view, &reference)?;
     let requested = Requested { config: request.config.as_deref(), ..Requested::default() };
     let mut settings = policy_settings::prepare(&state, &view, policy, requested).await?;
-    let warnings = policy_settings::warnings(&state, policy, &settings.config).await;
+    let warnings = policy_settings::warnings(&state, &view, policy, &settings.config).await;
 
     let is_active = policy == view.active_policy().policy && settings.config == view.policy_settings().config;
     let (rehearsal, outages) = if is_active {
         settings.clone_from(view.policy_settings());
         (None, rehearsal::active_outages(&state, &view).await?)
     } else {
-        let scope = rehearsal::Scope::Policy(rehearsal::Criteria::default());
+        let scope = rehearsal::Scope::Policy(rehearsal::Criteria::default(), Default::default());
         let step = rehearsal::step(&state, policy, &settings, &scope, RehearsalStep::default()).await?;
         let outages = step.outages.clone();
         (Some(step), outages)

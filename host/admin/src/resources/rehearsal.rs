@@ -12,14 +12,17 @@ use crate::{AdminState, Problem, policy_settings};
 use headwater_node_admin_api::difference::RehearsalDifference;
 use headwater_node_admin_api::outages::{Outage, Survive};
 use headwater_node_admin_api::rehearsal::{
-    Regression, RegressionKind, Rehearsal, RehearsalQuery, RehearsalRequest, RehearsalStep, SampleCursor,
+    NodeChange, Regression, RegressionKind, Rehearsal, RehearsalQuery, RehearsalRequest, RehearsalStep,
+    SampleCursor,
 };
+use headwater_node_admin_api::values;
 use headwater_node_metadata::decision::Settings;
 use headwater_node_metadata::{Digest, Node, NodeId, View};
 use headwater_node_peer::PerNode;
 use headwater_node_policy::{ClassFilter, ClassReport, Policies};
 use headwater_node_rehearsal::{self as rehearsal, Findings, OutageOptions, Requests};
 use std::cell::LazyCell;
+use std::sync::Arc;
 use std::time::Duration;
 
 // The time of one step.
@@ -38,33 +41,87 @@ pub(crate) struct Criteria {
 /// What a rehearsal tries.
 pub(crate) enum Scope {
     /// The streams, the requests and all outages.
-    Policy(Criteria),
+    Policy(Criteria, NodeChanges),
     /// Only the drain of this node.
     Drain(NodeId),
     /// Only the change that gives a node this state.
     Change(Box<Node>),
 }
 
+/// The states that nodes would get, in order, before and after an activation.
+#[derive(Default)]
+pub(crate) struct NodeChanges {
+    before: Vec<Node>,
+    after: Vec<Node>,
+}
+
 impl Scope {
     fn of(view: &View, request: &RehearsalRequest) -> Result<Scope, Problem> {
+        let changes = NodeChanges::of(view, request)?;
+        let is_alone = changes.before.is_empty() && changes.after.is_empty();
         match (request.survive, request.drain, &request.change) {
             (survive, None, None) => {
-                Ok(Scope::Policy(Criteria { survive, allow_looser: request.allow_looser }))
+                Ok(Scope::Policy(Criteria { survive, allow_looser: request.allow_looser }, changes))
             }
-            (None, Some(node), None) => Ok(Scope::Drain(nodes::find(view, NodeId(node))?.id)),
-            (None, None, Some(change)) => {
-                let mut node = nodes::find(view, NodeId(change.node))?.clone();
-                node.slots = change.slots.unwrap_or(node.slots);
-                if let Some(labels) = &change.labels {
-                    node.labels = nodes::validate_labels(labels.clone()).map_err(Problem::bad)?.into();
-                }
-                Ok(Scope::Change(Box::new(node)))
-            }
-            _ => {
-                Err(Problem::bad("`survive`, `drain` and `change` exclude each other: set only one of them"))
-            }
+            (None, Some(node), None) if is_alone => Ok(Scope::Drain(nodes::find(view, NodeId(node))?.id)),
+            (None, None, Some(change)) if is_alone => Ok(Scope::Change(Box::new(changed(view, change)?))),
+            _ => Err(Problem::bad(
+                "`survive`, `drain` and `change` exclude each other, and the last two exclude `nodes_before` and \
+                 `nodes_after`: set only one of them",
+            )),
         }
     }
+
+    /// The states on the way from `active`, and the one in which all changes are made.
+    fn views(&self, active: &View, policy: Digest, settings: &Settings) -> (Vec<View>, View) {
+        let (before, after): (&[Node], &[Node]) = match self {
+            Scope::Policy(_, changes) => (&changes.before, &changes.after),
+            Scope::Drain(_) | Scope::Change(_) => (&[], &[]),
+        };
+
+        let mut between = Vec::<View>::new();
+        for node in before {
+            between.push(between.last().unwrap_or(active).with_node(node.clone()));
+        }
+
+        let mut last = between.last().unwrap_or(active).with_policy(policy, settings.clone());
+        for node in after {
+            let next = last.with_node(node.clone());
+            between.push(std::mem::replace(&mut last, next));
+        }
+        (between, last)
+    }
+}
+
+impl NodeChanges {
+    fn of(view: &View, request: &RehearsalRequest) -> Result<NodeChanges, Problem> {
+        // Each change costs a view, and a call of the policy for every stream and node.
+        if request.nodes_before.len() + request.nodes_after.len() > 3 * view.nodes().count() {
+            return Err(Problem::bad(
+                "too many changes: a rehearsal takes three for each node of the cluster",
+            ));
+        }
+
+        let mut view = view.clone();
+        let mut resolve = |changes: &[NodeChange]| {
+            let nodes = changes.iter().map(|change| {
+                let node = changed(&view, change)?;
+                view = view.with_node(node.clone());
+                Ok(node)
+            });
+            nodes.collect::<Result<_, Problem>>()
+        };
+        Ok(NodeChanges { before: resolve(&request.nodes_before)?, after: resolve(&request.nodes_after)? })
+    }
+}
+
+fn changed(view: &View, change: &NodeChange) -> Result<Node, Problem> {
+    let mut node = nodes::find(view, NodeId(change.node))?.clone();
+    node.slots = change.slots.unwrap_or(node.slots);
+    if let Some(labels) = &change.labels {
+        node.labels = values::label_table(labels.clone()).map_err(Problem::bad)?.into();
+    }
+    Ok(node)
 }
 
 /// Find what a policy would break, and which rules it would lift
@@ -117,7 +174,7 @@ pub(crate) async fn check(
     criteria: Criteria,
 ) -> Result<(), Problem> {
     let Rehearsal { summary, active, regressions, causes, .. } =
-        rehearse(state, policy, settings, &Scope::Policy(criteria)).await?;
+        rehearse(state, policy, settings, &Scope::Policy(criteria, NodeChanges::default())).await?;
     let Some(first) = regressions.first().and_then(|it| it.examples.first()) else { return Ok(()) };
     let cause = causes.first().map(|cause| format!(" Likely cause: {cause}.")).unwrap_or_default();
     let only_lifts = regressions.iter().all(|it| it.kind.is_lift());
@@ -153,12 +210,16 @@ pub(crate) async fn step(
     from: RehearsalStep,
 ) -> Result<Rehearsal, Problem> {
     let active = View::clone(&state.metadata.view());
-    let next = active.with_policy(policy, settings.clone());
+    let (between, next) = scope.views(&active, policy, settings);
+    if active.has_candidate() && !next.has_candidate() {
+        return Err(Problem::conflict("no node would accept streams: leave slots to one that is running"));
+    }
 
-    let streams = try_streams(state, &active, &next, scope, from.streams);
+    let next = Arc::new(next);
+    let streams = try_streams(state, &active, between, &next, scope, from.streams);
     let reports = async {
         match scope {
-            Scope::Policy(_) => Some(state.peers.request_classes(&ClassFilter::All).await),
+            Scope::Policy(..) => Some(state.peers.request_classes(&ClassFilter::All).await),
             Scope::Drain(_) | Scope::Change(_) => None,
         }
     };
@@ -174,7 +235,7 @@ pub(crate) async fn step(
         requests = compared.await?.map_err(|error| Problem::conflict(error.to_string()))?;
     }
 
-    if matches!(scope, Scope::Policy(Criteria { allow_looser: true, .. })) {
+    if matches!(scope, Scope::Policy(Criteria { allow_looser: true, .. }, _)) {
         streams.regressions.retain(|it| !it.kind.is_lift());
         requests.regressions.retain(|it| !it.kind.is_lift());
     }
@@ -186,7 +247,7 @@ pub(crate) async fn step(
     let next_step = RehearsalStep { streams: streams.cursor, requests: requests.cursor, has_warned };
     let mut verdict =
         format!("{} {}", policy_label(&active, policy), summary(&streams, &requests, has_warned));
-    if let Scope::Policy(Criteria { survive: Some(survive), .. }) = scope {
+    if let Scope::Policy(Criteria { survive: Some(survive), .. }, _) = scope {
         verdict.extend(quorum_warning(&streams.outages, *survive));
     }
 
@@ -200,10 +261,10 @@ pub(crate) async fn step(
         streams: streams.cursor.tried,
         requests: requests.cursor.tried,
         causes: rehearsal::likely_causes(&next, &streams, &requests),
-        difference: matches!(scope, Scope::Policy(_))
+        difference: matches!(scope, Scope::Policy(..))
             .then_some(RehearsalDifference { requests: requests.changes, placements: streams.changes }),
         warnings: [
-            policy_settings::warnings(state, policy, &settings.config).await,
+            policy_settings::warnings(state, &next, policy, &settings.config).await,
             requests.warnings,
             streams.warnings,
         ]
@@ -215,6 +276,7 @@ pub(crate) async fn step(
         gaps: [streams.gaps, requests.gaps].concat(),
         outages: streams.outages,
         scenario: streams.scenario,
+        unsafe_change: streams.unsafe_change,
         remaining,
         next_step: (is_clean && remaining > 0).then(|| next_step.to_string()),
     })
@@ -226,20 +288,21 @@ pub(super) fn known_requests(state: &AdminState, reports: PerNode<ClassReport>) 
 
 /// The outages of the active policy, as far as one step gets.
 pub(crate) async fn active_outages(state: &AdminState, view: &View) -> Result<Vec<Outage>, Problem> {
-    let streams =
-        try_streams(state, view, view, &Scope::Policy(Criteria::default()), SampleCursor::default()).await?;
+    let scope = Scope::Policy(Criteria::default(), NodeChanges::default());
+    let streams = try_streams(state, view, Vec::new(), view, &scope, SampleCursor::default()).await?;
     Ok(streams.outages)
 }
 
 async fn try_streams(
     state: &AdminState,
     active: &View,
+    between: Vec<View>,
     next: &View,
     scope: &Scope,
     from: SampleCursor,
 ) -> Result<Findings, Problem> {
     let options = match scope {
-        Scope::Policy(criteria) => OutageOptions { survive: criteria.survive, drain: None },
+        Scope::Policy(criteria, _) => OutageOptions { survive: criteria.survive, drain: None },
         Scope::Drain(node) => OutageOptions { survive: None, drain: Some(*node) },
         Scope::Change(node) => {
             let id = node.id;
@@ -257,11 +320,11 @@ async fn try_streams(
 
     let streams = compare(state, active, next, PLACEMENT_TIME, move |policies, active, next, has_time| {
         let Some(node) = options.drain else {
-            return rehearsal::placements(policies, active, next, options, from, has_time);
+            return rehearsal::placements(policies, active, &between, next, options, from, has_time);
         };
         let active = active.with_node_in_service(node);
         let next = next.with_node_in_service(node);
-        rehearsal::placements(policies, &active, &next, options, from, has_time)
+        rehearsal::placements(policies, &active, &[], &next, options, from, has_time)
     });
     let mut streams = streams.await?;
 
@@ -346,6 +409,7 @@ fn summary(streams: &Findings, requests: &Findings, has_warned: bool) -> String 
         RegressionKind::Rejected => format!("reject {count} of {requests}"),
         RegressionKind::Admitted => "admit requests that are rejected now".to_owned(),
         RegressionKind::Permitted => format!("permit a forbidden node for {count} of {streams}"),
+        RegressionKind::Interim => format!("disturb {count} of {streams} between two changes"),
         _ => format!("fail on {count} of {requests}"),
     });
     match Vec::from_iter(effects).join(" and ").as_str() {

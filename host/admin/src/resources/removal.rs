@@ -46,7 +46,6 @@ pub(crate) async fn remove(
             return Ok(Json(Admission { id: id.0, state: AdmissionState::Draining }));
         }
         propose(&state, Command::RemoveNode { node: id }).await?;
-        tracing::info!(node = %id, force = query.force, "node removed on request");
     }
     if state.env.timeout(MEMBERSHIP_TIMEOUT, state.metadata.wait_removed(id)).await.is_none() {
         return Err(Problem::unavailable(format!(
@@ -76,7 +75,6 @@ pub(crate) async fn readmit(
 ) -> Result<Json<Admission>, Problem> {
     view_with_node(&state, id).await?;
     propose(&state, Command::ReadmitNode { node: id }).await?;
-    tracing::info!(node = %id, "node readmitted on request");
     Ok(Json(Admission { id: id.0, state: AdmissionState::Admitted }))
 }
 

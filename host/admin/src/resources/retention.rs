@@ -8,7 +8,7 @@ use crate::openapi::{NotFound, NotMatched, StreamParam};
 use crate::{AdminState, Problem};
 use headwater_node_admin_api::retention::{RetentionRequest, TrimRequest};
 use headwater_node_admin_api::streams::Stream;
-use headwater_node_admin_api::values::duration;
+use headwater_node_admin_api::values::seconds;
 use headwater_node_metadata::{self as model, Command, Position, Retention, StreamId};
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub(crate) async fn set(
     _: Unconditional,
     Json(RetentionRequest { age, bytes }): Json<RetentionRequest>,
 ) -> Result<Json<Stream>, Problem> {
-    let age = age.as_deref().map(parse_seconds).transpose()?;
+    let age = age.as_deref().map(seconds).transpose().map_err(Problem::bad)?;
     if [age, bytes].contains(&Some(0)) {
         return Err(Problem::bad(
             "a retention limit must be at least 1s or 1 byte, because 0 would keep nothing. For no limit, omit \
@@ -63,7 +63,7 @@ pub(crate) async fn trim(
     let start = match (before, older_than, keep) {
         (Some(offset), None, None) => Some(streams::resolve_offset(&view, stream, &offset)?),
         (None, Some(age), None) => {
-            let limit = Retention { age: Some(parse_seconds(&age)?), bytes: None };
+            let limit = Retention { age: Some(seconds(&age).map_err(Problem::bad)?), bytes: None };
             let now_ms = state.metadata.lease().earliest_ms().ok_or_else(streams::cluster_time_unknown)?;
             view.first_kept(stream, limit, now_ms)
         }
@@ -96,13 +96,6 @@ async fn start_of_last(
     let boundary = streams.boundary(stream.id, first_kept).await;
     let failed = |error| Problem::unavailable(format!("cannot find the first append to keep: {error}"));
     boundary.map(Some).map_err(failed)
-}
-
-/// Rounds up, so that nothing is trimmed early.
-pub(crate) fn parse_seconds(age: &str) -> Result<u64, Problem> {
-    duration(age)
-        .map(|age| age.as_secs().saturating_add(u64::from(age.subsec_nanos() > 0)))
-        .map_err(Problem::bad)
 }
 
 /// Waits until the local view shows the stream committed up to `position`.

@@ -41,7 +41,6 @@ pub(crate) async fn start(
     policy_settings::validate(&state, policy, &config).await?;
     propose(&state, Command::shadow(Some((policy, config)))).await?;
     let name = policy_name(&state.metadata.view(), policy);
-    tracing::info!(%name, %policy, "shadow evaluation started");
     Ok(Json(ShadowPolicy { digest: policy.to_string(), name }))
 }
 

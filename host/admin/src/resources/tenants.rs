@@ -3,7 +3,7 @@
 use super::defaults::canonical;
 use crate::Problem;
 use crate::body::Json;
-use crate::extract::{LocalNode, Query};
+use crate::extract::{LocalNode, PrefersMinimal, Query};
 use crate::metadata::{latest_view, propose};
 use crate::openapi::{BadRequest, Conflict, NotFound};
 use headwater_node_admin_api::tenants::{
@@ -60,7 +60,6 @@ pub(crate) async fn set(
         return Err(Problem::bad("a quota needs a limit: set `streams`, `bytes` or `live_readers`"));
     }
     propose(&state, Command::SetQuota { prefix: prefix.clone(), each, quota: Some(quota) }).await?;
-    tracing::info!(%prefix, each, ?quota, "set a quota");
     Ok(Json(Quota::new(&prefix, each, quota)))
 }
 
@@ -73,13 +72,14 @@ pub(crate) async fn set(
     operation_id = "removeQuota",
     params(QuotaQuery),
     responses(
-        (status = 200, body = QuotaList, description = "The remaining quotas."),
+        (status = 200, body = QuotaList, description = "The remaining quotas, or none with `Prefer: return=minimal`."),
         BadRequest, NotFound, Conflict,
     ),
 )]
 pub(crate) async fn remove(
     LocalNode(state): LocalNode,
     Query(QuotaQuery { prefix, each, .. }): Query<QuotaQuery>,
+    PrefersMinimal(is_minimal): PrefersMinimal,
 ) -> Result<Json<QuotaList>, Problem> {
     let prefix = without_slash(&canonical(&prefix)?).to_owned();
     let outcome = propose(&state, Command::SetQuota { prefix: prefix.clone(), each, quota: None }).await?;
@@ -92,6 +92,5 @@ pub(crate) async fn remove(
         };
         return Err(Problem::absent(format!("prefix {prefix}/ has no such quota: {remedy}")));
     }
-    tracing::info!(%prefix, each, "removed a quota");
-    Ok(Json(QuotaList::new(&view)))
+    Ok(Json(if is_minimal { QuotaList::default() } else { QuotaList::new(&view) }))
 }

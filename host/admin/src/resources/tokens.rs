@@ -52,7 +52,6 @@ pub(crate) async fn create(
         token::generate(&state.env, request.name, scope, limits, lifetime_ms.map(|ms| now_ms + ms));
     let description = describe(id, &token, now_ms);
     propose(&state, Command::Access(AccessCommand::CreateToken(id, Arc::new(token)))).await?;
-    tracing::info!(%id, prefixes = ?description.prefixes, allow = ?description.allow, "created an access token");
     Ok(Json(Token { token: Some(text), ..description }))
 }
 
@@ -102,7 +101,6 @@ pub(crate) async fn revoke(
 ) -> Result<Json<Revocation>, Problem> {
     let id: TokenId = id.parse().map_err(Problem::bad)?;
     propose(&state, Command::Access(AccessCommand::RevokeToken(id))).await?;
-    tracing::info!(%id, "revoked an access token");
     let nodes = state.peers.catch_up().await.into_iter();
     let unconfirmed_nodes = nodes.filter(|(_, result)| result.is_err()).map(|(node, _)| node.0).collect();
     Ok(Json(Revocation { id: id.to_string(), unconfirmed_nodes }))

@@ -26,6 +26,7 @@ pub(crate) const GROUPS: Groups = &[
     ("Place streams on nodes", &["transfer", "rebalance", "policy"]),
     ("Retain and erase stream data", &["retain", "trim", "defaults", "purge", "erasure"]),
     ("Manage access and tenants", &["token", "usage", "quota"]),
+    ("Keep settings in a file", &["export", "apply"]),
     ("Back up and recover", &["backup", "verify", "restore", "keep-state"]),
     ("Tools", &["bench", "completions", "help"]),
 ];

@@ -29,7 +29,9 @@ mod test_args;
 mod timeline;
 mod timeline_report;
 
+pub(crate) use activate::wait_for_compilation;
 pub(crate) use args::PolicyArgs;
+pub(crate) use deploy::{Choice, Release, diff};
 
 use crate::client::AdminFlags;
 use crate::output::print_json;
@@ -41,7 +43,7 @@ use std::time::Duration;
 
 /// Exceeds the server's own timeout for a push or a cluster-wide change, so that its more specific error arrives first.
 /// The server abandons the operation if the client disconnects.
-const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs a policy command.
 pub(crate) async fn run(args: PolicyArgs, env: Env) -> anyhow::Result<Exit> {

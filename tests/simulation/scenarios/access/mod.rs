@@ -2,6 +2,7 @@
 
 mod app_token;
 mod batches;
+mod dry_runs;
 mod endings;
 mod jwt;
 mod open;

@@ -1,8 +1,11 @@
 //! `headwater policy deploy`: builds, tests, pushes, rehearses and activates a policy.
 
+mod choice;
 mod diff;
 mod plan;
 
+pub(crate) use choice::Choice;
+pub(crate) use diff::diff;
 pub(crate) use plan::Plan;
 
 use super::activate::{Activation, ActivationFlags, Responses, rehearse_and_activate};
@@ -56,11 +59,12 @@ struct Report {
 }
 
 /// A component that has passed the offline steps.
-struct Release {
-    name: String,
-    digest: String,
+pub(crate) struct Release {
+    pub name: String,
+    pub digest: String,
+    /// Empty if it was chosen among those that the cluster stores.
     component: Vec<u8>,
-    config: Option<Config>,
+    pub config: Option<Config>,
     is_trusted: bool,
 }
 
@@ -92,10 +96,7 @@ async fn deploy(
     let release = prepare(client, env, args, report).await?;
     let before = list(client).await?;
     warn_of_dropped_config(&before, &release);
-    let is_new = stored(&before, &release.digest).is_none();
-    if is_new {
-        push(client, &release, args.activation.dry_run).await?;
-    }
+    release.stage(client, &before, args.activation.dry_run).await?;
 
     let plan = plan::make(client, &before, &release).await;
     report.plan = Some(plan.json.clone());
@@ -106,9 +107,7 @@ async fn deploy(
     let activation = Activation { policy, config, flags: &args.activation, plan: Some(&plan) };
     let result = rehearse_and_activate(client, env, activation, &mut report.responses, as_json).await;
     let Some(active) = &report.responses.active else {
-        if is_new {
-            withdraw(client, &release.digest).await;
-        }
+        release.withdraw(client, &before).await;
         result?;
         note!("dry run: {} was not activated", sanitize(&release.name));
         return Ok(());
@@ -117,36 +116,43 @@ async fn deploy(
     if report.was_active {
         note!("this component and configuration were already active");
     }
-    // A name selects its most recent upload, which should be the version that is now active.
-    if is_superseded(&before, &release.digest)
-        && let Err(error) = push(client, &release, false).await
-    {
-        note!("warning: the policy is active, but its name still selects another version: {error:#}");
-    }
+    release.claim_name(client, &before).await;
     result
 }
 
 /// Builds, names and tests the policy. It only reads from the cluster.
 async fn prepare(client: &AdminClient, env: &Env, args: &DeployArgs, report: &mut Report) -> Result<Release> {
     let source = Source::read(env, &args.path, args.activation.config.as_deref())?;
-    let mut scenarios = find_scenarios(env, &source, args)?;
+    let scenarios =
+        if args.no_scenarios { Vec::new() } else { find_scenarios(env, &source, &args.scenario)? };
     // Before the build, so that a wrong URL or token is reported at once.
     let cluster = list(client).await?;
+    build_and_test(env, &cluster, source, scenarios, args.name.as_deref(), args.trusted, report)
+}
 
+fn build_and_test(
+    env: &Env,
+    cluster: &PolicyList,
+    source: Source,
+    mut scenarios: Vec<Scenario>,
+    name: Option<&str>,
+    trusted: bool,
+    report: &mut Report,
+) -> Result<Release> {
     let component = build::component_of(&source, env)?;
     let digest = headwater_node_policy::digest_of(&component).to_string();
     report.digest = Some(digest.clone());
-    let is_trusted = args.trusted || source.is_code();
+    let is_trusted = trusted || source.is_code();
     if !is_trusted {
         headwater_node_policy::all_is_metered(&component)
-            .with_context(|| format!("cannot load policy {}", args.path.display()))?;
+            .with_context(|| format!("cannot load policy {}", source.path.display()))?;
     }
     let policy = load(&source, &component, "")?;
     check_rules(&source, &policy)?;
-    let name = choose_name(args.name.as_deref(), stored(&cluster, &digest), &policy.description().name)?;
+    let name = choose_name(name, stored(cluster, &digest), &policy.description().name)?;
     report.name = Some(name.clone());
 
-    let is_update = stored(&cluster, &cluster.active).is_some_and(|active| active.name == name);
+    let is_update = stored(cluster, &cluster.active).is_some_and(|active| active.name == name);
     let inherited = if is_update { Config::new(&cluster.settings.config) } else { Config::default() };
     scenarios::keep_for(&mut scenarios, &policy.description().name);
     let runner = Runner {
@@ -160,11 +166,8 @@ async fn prepare(client: &AdminClient, env: &Env, args: &DeployArgs, report: &mu
     Ok(Release { name, digest, component, config: source.config, is_trusted })
 }
 
-fn find_scenarios(env: &Env, source: &Source, args: &DeployArgs) -> Result<Vec<Scenario>> {
-    if args.no_scenarios {
-        return Ok(Vec::new());
-    }
-    let found = scenarios::find(env, source, &args.scenario)?;
+fn find_scenarios(env: &Env, source: &Source, given: &[PathBuf]) -> Result<Vec<Scenario>> {
+    let found = scenarios::find(env, source, given)?;
     if found.is_empty()
         && let Some(directory) = scenarios::default_directory(source)
     {
@@ -225,17 +228,45 @@ fn warn_of_dropped_config(list: &PolicyList, release: &Release) {
     }
 }
 
-async fn push(client: &AdminClient, release: &Release, temporary: bool) -> Result<()> {
-    let Release { name, component, is_trusted, .. } = release;
-    let query = PushQuery { trusted: *is_trusted, temporary };
-    let pushed = manage::upload(client, component.clone(), name, query, false).await;
-    pushed.with_context(|| format!("cannot push the policy with --name {name}"))?;
-    Ok(())
-}
+impl Release {
+    fn is_new(&self, before: &PolicyList) -> bool {
+        !self.component.is_empty() && stored(before, &self.digest).is_none()
+    }
 
-/// Removes an upload that was not activated. Otherwise a later `activate NAME` would select it.
-async fn withdraw(client: &AdminClient, digest: &str) {
-    if let Err(error) = client.delete(&paths::admin_policy(digest)).await {
-        note!("warning: cannot remove the upload {}: {error:#}", short_digest(digest));
+    /// Uploads the component, unless the cluster has it.
+    pub(crate) async fn stage(
+        &self,
+        client: &AdminClient,
+        before: &PolicyList,
+        temporary: bool,
+    ) -> Result<()> {
+        if self.is_new(before) { self.push(client, temporary).await } else { Ok(()) }
+    }
+
+    /// Removes an upload that was not activated. Otherwise a later `activate NAME` would select it.
+    pub(crate) async fn withdraw(&self, client: &AdminClient, before: &PolicyList) {
+        if self.is_new(before)
+            && let Err(error) = client.delete(&paths::admin_policy(&self.digest)).await
+        {
+            note!("warning: cannot remove the upload {}: {error:#}", short_digest(&self.digest));
+        }
+    }
+
+    /// A name selects its most recent upload, which should be the version that is now active.
+    pub(crate) async fn claim_name(&self, client: &AdminClient, before: &PolicyList) {
+        if !self.component.is_empty()
+            && is_superseded(before, &self.digest)
+            && let Err(error) = self.push(client, false).await
+        {
+            note!("warning: the policy is active, but its name still selects another version: {error:#}");
+        }
+    }
+
+    async fn push(&self, client: &AdminClient, temporary: bool) -> Result<()> {
+        let Release { name, component, is_trusted, .. } = self;
+        let query = PushQuery { trusted: *is_trusted, temporary };
+        let pushed = manage::upload(client, component.clone(), name, query, false).await;
+        pushed.with_context(|| format!("cannot push the policy with --name {name}"))?;
+        Ok(())
     }
 }
