@@ -7,6 +7,10 @@ static description describe(void) {
                          TEXT("The node with the fewest streams for its slots takes the next one."), 0};
 }
 
+static string configure(string text) {
+    return text.len ? (string)TEXT("this policy takes no configuration") : (string)TEXT("");
+}
+
 /* a * b as two words: a 64-bit by 32-bit product needs up to 96 bits. */
 typedef struct { uint64_t high, low; } wide;
 
@@ -21,14 +25,14 @@ static int lower(const candidate *a, const candidate *b) {
     return left.high != right.high ? left.high < right.high : left.low < right.low;
 }
 
-static choice place(const subject *subject, const candidate *candidates, uint32_t count) {
+static verdict place(const subject *subject, const candidate *candidates, uint32_t count) {
     const candidate *best = 0;
     for (const candidate *one = candidates; one < candidates + count; one++)
         if (one->slots && (!best || lower(one, best))) best = one; /* the lowest id wins a tie */
-    return best ? (choice){1, best->id} : (choice){0, 0};
+    return best ? (verdict){NODE, best->id} : (verdict){NO_PREFERENCE};
 }
 
 static decision route(node_id here, enum operation operation, enum ownership ownership, node_id node) {
     int owned = ownership == PLACED || ownership == OPENED || ownership == TRANSFERRING;
-    return owned && node != here ? (decision){REDIRECT, node} : (decision){SERVE_HERE, 0};
+    return owned && node != here ? (decision){REDIRECT, {node}} : (decision){SERVE_HERE};
 }

@@ -83,7 +83,7 @@ fn the_first_rules_are_deployed() {
         let (page, _) = split(FIRST_POLICY, "## Write your own")?;
         let mut reader = Reader::new().await?;
         reader.keep_running("headwater dev").await?;
-        reader.follow(&mask(page, &["874b9674507e", "3 requests", "3 unchanged", "index 29"])?).await
+        reader.follow(&mask(page, &["4ff9f359b491", "3 requests", "3 unchanged", "index 29"])?).await
     });
 }
 

@@ -866,6 +866,8 @@ async fn cover_policies(coverage: &mut AdminCoverage, node: &Node) -> Result<()>
         coverage.call(node, status, "POST", &format!("/admin/shipped-policies/{name}"), Value::Null).await?;
     }
     coverage.call(node, 200, "GET", "/admin/placements", Value::Null).await?;
+    coverage.call(node, 200, "GET", "/admin/placements?scenario=true", Value::Null).await?;
+    coverage.call(node, 400, "GET", "/admin/placements?scenario=maybe", Value::Null).await?;
     let digest = |digest: &str| json!({ "digest": digest });
     coverage.call(node, 200, "GET", "/admin/policies", Value::Null).await?;
     coverage.call(node, 400, "POST", "/admin/policies/activate", json!({})).await?;

@@ -26,7 +26,7 @@ pub const RELEASE_089F542: Release = Release {
     version: "0.1.0",
     cluster_version: V14,
     database_started: None,
-    checksums: "941ce9e81872ed01b8ea3615d05b2decf04e11e199c1837484a205f4838e81d4",
+    checksums: "3fb1b45b583b9911743380ec0b00ed50ba0b7be6571b0f2442c8b6754e2d0cc9",
 };
 
 pub const RELEASE_3B67E78: Release = Release {

@@ -178,7 +178,10 @@ async fn wit_interfaces_are_unchanged(release: Release) -> Result<()> {
     let files = files_below(&released);
     ensure!(!files.is_empty(), "no WIT files in {}", released.display());
     for file in files {
-        assert_eq!(definitions(&current.join(file.strip_prefix(&released)?))?, definitions(&file)?);
+        let name = file.strip_prefix(&released)?;
+        // Releases kept the first interface at the top.
+        let name = if name == Path::new("policy.wit") { Path::new("0.2.0/policy.wit") } else { name };
+        assert_eq!(definitions(&current.join(name))?, definitions(&file)?);
     }
     Ok(())
 }

@@ -31,7 +31,6 @@ macro_rules! released_policy {
     };
 }
 
-released_policy!(policy_089f542, "089f542/policy/lib.rs");
 released_policy!(policy_3b67e78, "3b67e78/policy/lib.rs");
 released_policy!(policy_d5eec1cb, "d5eec1cb/policy/lib.rs");
 released_policy!(policy_f6034de6, "f6034de6/policy/lib.rs");

@@ -48,7 +48,7 @@ pub struct Step {
     pub expect: Value,
 }
 
-/// Replaces the digests of the embedded policies, whole or abbreviated.
+/// Replaces the versions and digests of the embedded policies, whole or abbreviated.
 fn with_released_digests(mut text: String) -> String {
     for (name, released) in RELEASED_POLICIES {
         let component =
@@ -56,7 +56,13 @@ fn with_released_digests(mut text: String) -> String {
         let digest = headwater_node_policy::digest_of(component).to_string();
         text = text.replace(&digest, released).replace(&digest[..12], &released[..12]);
     }
-    text
+    // `rules` has a new version, and its scenarios have the nodes' load.
+    while let Some((before, rest)) = text.split_once("\\nload = { appends")
+        && let Some((_, after)) = rest.split_once('}')
+    {
+        text = format!("{before}{after}");
+    }
+    text.replace("\"0.5.0\"", "\"0.4.0\"").replace("rules 0.5.0", "rules 0.4.0")
 }
 
 /// The streams of a replay whose offsets this build has chosen.

@@ -106,7 +106,7 @@ fn dev_serves_and_exits_cleanly() {
             &["policy", "new", "mine", "--dir", &directory.join("mine").to_string_lossy()],
             None,
         )?;
-        ensure!(directory.join("mine/sdk/wit/0.3.0/policy.wit").is_file());
+        ensure!(directory.join("mine/sdk/src/bindings/policy.rs").is_file());
         let has_fail_points = cfg!(any(debug_assertions, feature = "faults")) && release_binary().is_none();
         let fail_points = client.get(format!("http://127.0.0.1:{}/admin/faults", dev.port + 100));
         fail_points.send().await?.expect(if has_fail_points { 200 } else { 404 })?;

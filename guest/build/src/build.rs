@@ -107,13 +107,13 @@ pub fn build(workspace: &Workspace, toolchain: &Toolchain, policy: &str) -> Resu
 /// Wraps a core module from any compiler as a component. The module must export the functions of either
 /// interface version under their canonical ABI names, and import nothing.
 pub fn wrap(module: &[u8]) -> Result<Vec<u8>> {
-    const EXPORT: &[u8] = b"headwater:policy/about@0.3.0#describe";
+    const EARLIER: &[u8] = b"headwater:policy/about@0.2.0#describe";
     const OPTIONAL: &[u8] = b"headwater:context/inputs@0.1.0#wants";
     check_no_imports(module)?;
     let has = |export: &[u8]| module.windows(export.len()).any(|window| window == export);
-    let wit = match has(EXPORT) {
-        true => include_str!("../wit/0.3.0/policy.wit"),
-        false => include_str!("../wit/policy.wit"),
+    let wit = match has(EARLIER) {
+        true => include_str!("../wit/0.2.0/policy.wit"),
+        false => include_str!("../wit/0.3.0/policy.wit"),
     };
     let mut module = module.to_vec();
     if has(OPTIONAL) {

@@ -70,9 +70,9 @@ pub fn component(wit: &str, module: &str) -> Result<Vec<u8>> {
     crate::build::embed(wit, wat::parse_str(module)?)
 }
 
-/// The text of `wit/policy.wit`.
+/// The text of `wit/0.2.0/policy.wit`.
 pub fn world() -> Result<String> {
-    let path = Workspace::default().root().join("wit/policy.wit");
+    let path = Workspace::default().root().join("wit/0.2.0/policy.wit");
     std::fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))
 }
 

@@ -8,6 +8,8 @@
 // The ban on direct file system and process calls applies to the server, not to this tool.
 #![allow(clippy::disallowed_methods)]
 
+#[cfg(test)]
+mod bindings_test;
 mod build;
 #[cfg(feature = "hostile")]
 pub mod hostile;

@@ -1,4 +1,4 @@
-//! Finds the policies and their inputs: sources, the SDK, the WIT world, manifests, the profile and resolved
+//! Finds the policies and their inputs: sources, the SDK, manifests, the profile and resolved
 //! dependencies. Everything is read from the repository, so the check needs neither the Wasm target nor the
 //! guests' dependencies.
 
@@ -59,7 +59,7 @@ impl Workspace {
     /// SHA-256 of every file and table that goes into a policy, by path.
     pub fn inputs(&self, policy: &str) -> Result<BTreeMap<String, String>> {
         let mut inputs = BTreeMap::new();
-        for folder in [format!("guest/{policy}"), "guest/sdk".to_owned(), "wit".to_owned()] {
+        for folder in [format!("guest/{policy}"), "guest/sdk".to_owned()] {
             self.files(&self.root.join(&folder), &mut inputs)?;
         }
 
@@ -85,12 +85,10 @@ impl Workspace {
         for entry in fs::read_dir(folder).with_context(|| format!("reading {}", folder.display()))? {
             let path = entry?.path();
             if path.is_dir() {
-                // Scenarios are not compiled, and the SDK's link points to `wit`, which is already an input.
-                if !path.ends_with("scenarios") && !path.is_symlink() {
+                if !path.ends_with("scenarios") {
                     self.files(&path, into)?;
                 }
-            } else if path.extension().is_some_and(|e| ["rs", "toml", "wit"].iter().any(|known| e == *known))
-            {
+            } else if path.extension().is_some_and(|e| ["rs", "toml"].iter().any(|known| e == *known)) {
                 let name = path.strip_prefix(&self.root)?.to_string_lossy().replace('\\', "/");
                 into.insert(name, sha256(&fs::read(&path)?));
             }
@@ -227,7 +225,7 @@ mod tests {
         let workspace = Workspace::default();
         assert!(workspace.policies().expect("policies").contains(&"least-ratio".to_owned()));
         let inputs = workspace.inputs("least-ratio").expect("inputs");
-        for path in ["wit/policy.wit", "guest/sdk/src/lib.rs", "guest/least-ratio/src/decide.rs"] {
+        for path in ["guest/sdk/src/bindings/policy.rs", "guest/least-ratio/src/lib.rs"] {
             assert!(inputs.contains_key(path), "{path}");
         }
         let dependencies = workspace.dependencies("least-ratio").expect("dependencies");

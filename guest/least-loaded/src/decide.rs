@@ -5,7 +5,7 @@
 //! since a node's report are assumed to have average load, and nodes with similar load are compared only by
 //! their number of streams.
 
-use headwater_policy_sdk::{Candidate, NodeId, least_ratio};
+use headwater_policy_sdk::v3::{Candidate, NodeId, least_ratio};
 
 /// The number of bytes that cost about as much as one append.
 const BYTES: u64 = 4096;
@@ -71,7 +71,7 @@ fn work(candidate: &Candidate, average: u128) -> u128 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_policy_sdk::Load;
+    use headwater_policy_sdk::v3::Load;
     use proptest::prelude::*;
 
     fn node(id: NodeId, assigned: u64, appends: u64) -> Candidate {

@@ -4,7 +4,9 @@
 
 pub mod decide;
 
-use headwater_policy_sdk::{Candidate, Description, NodeId, Policy, Subject, export_policy};
+use headwater_policy_sdk::v3::{
+    Candidate, Description, Policy, Subject, Verdict, export_policy, without_configuration,
+};
 
 /// Chooses the node with the fewest streams among those with the lowest load per slot.
 pub struct LeastLoaded;
@@ -15,8 +17,15 @@ impl Policy for LeastLoaded {
         Description::new("least-loaded", env!("CARGO_PKG_VERSION"), summary).with_load()
     }
 
-    fn place(subject: &Subject, candidates: &[Candidate]) -> Option<NodeId> {
-        decide::least_loaded(subject.proposer, candidates)
+    fn configure(text: &str) -> Result<Self, String> {
+        without_configuration(Self, text)
+    }
+
+    fn place(&self, subject: &Subject, candidates: &[Candidate]) -> Verdict {
+        Verdict::prefer(
+            decide::least_loaded(subject.proposer, candidates),
+            "fewest streams among the least loaded nodes",
+        )
     }
 }
 

@@ -1,10 +1,6 @@
 //! The default policy: places each stream on the node with the fewest streams per slot.
-//!
-//! The rule is in `decide.rs`.
 
-pub mod decide;
-
-use headwater_policy_sdk::{Candidate, Description, NodeId, Policy, Subject, export_policy};
+use headwater_policy_sdk::v3::*;
 
 /// Chooses the lowest `assigned / slots`. Ties go to the lowest node id.
 pub struct LeastRatio;
@@ -18,8 +14,13 @@ impl Policy for LeastRatio {
         )
     }
 
-    fn place(_: &Subject, candidates: &[Candidate]) -> Option<NodeId> {
-        decide::least_ratio(candidates)
+    fn configure(text: &str) -> Result<Self, String> {
+        without_configuration(Self, text)
+    }
+
+    fn place(&self, _: &Subject, candidates: &[Candidate]) -> Verdict {
+        // The cluster stores the reason of each decision, and this one would always be the same.
+        Verdict::prefer(least_ratio(candidates), "")
     }
 }
 

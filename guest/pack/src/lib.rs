@@ -1,12 +1,11 @@
 //! Keeps streams on as few nodes as their load allows, because on a bucket each busy node pays for its own WAL.
 //!
-//! The rule is in `decide.rs`, and the configuration in `limits.rs`.
+//! The rule is [`pack::choose`] of the SDK, and the configuration is in `limits.rs`.
 
-mod decide;
 mod limits;
 
+use headwater_policy_sdk::v3::pack::{self, Limits};
 use headwater_policy_sdk::v3::{Candidate, Description, Policy, Subject, Verdict, export_policy};
-use limits::Limits;
 
 /// Fills one node after another, up to the configured limits.
 pub struct Pack(Limits);
@@ -18,11 +17,14 @@ impl Policy for Pack {
     }
 
     fn configure(text: &str) -> Result<Self, String> {
-        Limits::parse(text).map(Self)
+        limits::parse(text).map(Self)
     }
 
     fn place(&self, subject: &Subject, candidates: &[Candidate]) -> Verdict {
-        decide::place(subject, candidates, self.0)
+        match pack::choose(subject, &Vec::from_iter(candidates), &self.0) {
+            Some((node, reason)) => Verdict::node(node, reason),
+            None => Verdict::no_preference("no node has slots"),
+        }
     }
 }
 

@@ -1,64 +1,52 @@
 //! The configuration. It is parsed by hand, because a TOML parser would be most of the component.
 
-/// The load per slot at which a node is full.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
-    /// Appends per second.
-    pub appends: u32,
-    /// Placed or open streams.
-    pub streams: u32,
-}
+use headwater_policy_sdk::v3::pack::Limits;
 
-/// About half of what a node with two cores can serve, if each stream has a live reader.
-const DEFAULTS: Limits = Limits { appends: 5000, streams: 5000 };
+/// Parses lines of `KEY = NUMBER`. An error names its line.
+pub fn parse(text: &str) -> Result<Limits, String> {
+    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+    let mut appends = None;
+    let mut streams = None;
 
-impl Limits {
-    /// Parses lines of `KEY = NUMBER`. An error names its line.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
-        let mut appends = None;
-        let mut streams = None;
-
-        for (line, number) in text.split(['\r', '\n']).zip(1u32..) {
-            let line = line.split_once('#').map_or(line, |(before, _)| before).trim();
-            if line.is_empty() {
-                continue;
-            }
-
-            let (key, value) = line.split_once('=').unwrap_or((line, ""));
-            let key = key.trim();
-            let limit = match key {
-                "max-appends" => &mut appends,
-                "max-streams" => &mut streams,
-                _ => {
-                    return Err(format!(
-                        "line {number}: expected `max-appends = NUMBER` or `max-streams = NUMBER`"
-                    ));
-                }
-            };
-            if limit.is_some() {
-                return Err(format!("line {number}: duplicate key `{key}`"));
-            }
-
-            *limit = parse_limit(value);
-            if limit.is_none() {
-                return Err(format!(
-                    "line {number}: `{key}` must be a whole number from 1 to 1000000000, such as 5000"
-                ));
-            }
+    for (line, number) in text.split(['\r', '\n']).zip(1u32..) {
+        let line = line.split_once('#').map_or(line, |(before, _)| before).trim();
+        if line.is_empty() {
+            continue;
         }
 
-        Ok(Self {
-            appends: appends.unwrap_or(DEFAULTS.appends),
-            streams: streams.unwrap_or(DEFAULTS.streams),
-        })
+        let (key, value) = line.split_once('=').unwrap_or((line, ""));
+        let key = key.trim();
+        let limit = match key {
+            "max-appends" => &mut appends,
+            "max-streams" => &mut streams,
+            _ => {
+                return Err(format!(
+                    "line {number}: expected `max-appends = NUMBER` or `max-streams = NUMBER`"
+                ));
+            }
+        };
+        if limit.is_some() {
+            return Err(format!("line {number}: duplicate key `{key}`"));
+        }
+
+        *limit = parse_limit(value);
+        if limit.is_none() {
+            return Err(format!(
+                "line {number}: `{key}` must be a whole number from 1 to 1000000000, such as 5000"
+            ));
+        }
     }
+
+    let mut limits = Limits::default();
+    limits.appends = appends.unwrap_or(limits.appends);
+    limits.streams = streams.unwrap_or(limits.streams);
+    Ok(limits)
 }
 
 fn parse_limit(value: &str) -> Option<u32> {
     // TOML allows `10_000`.
     let limit = value.trim().replace('_', "").parse().ok()?;
-    (1..=1_000_000_000).contains(&limit).then_some(limit)
+    Limits::RANGE.contains(&limit).then_some(limit)
 }
 
 #[cfg(test)]
@@ -67,11 +55,12 @@ mod tests {
 
     #[test]
     fn both_keys_are_optional() {
-        assert_eq!(Limits::parse(""), Ok(DEFAULTS));
-        assert_eq!(Limits::parse("max-streams = 7"), Ok(Limits { streams: 7, ..DEFAULTS }));
+        let parsed = |text| parse(text).map(|limits| (limits.appends, limits.streams));
+        assert_eq!(parse(""), Ok(Limits::default()));
+        assert_eq!(parsed("max-streams = 7"), Ok((5000, 7)));
 
         let text = "\u{feff}# Limits\rmax-appends=10_000 # per second\r\n\r\n max-streams = 20";
-        assert_eq!(Limits::parse(text), Ok(Limits { appends: 10_000, streams: 20 }));
+        assert_eq!(parsed(text), Ok((10_000, 20)));
     }
 
     #[test]
@@ -85,7 +74,7 @@ mod tests {
             ("[[place]]", "line 1: expected `max-appends = NUMBER`"),
             ("max-streams = 5\nmax-streams = 6", "line 2: duplicate key `max-streams`"),
         ] {
-            let error = Limits::parse(text).unwrap_err();
+            let error = parse(text).unwrap_err();
             assert!(error.starts_with(expected), "{text}: {error}");
         }
     }

@@ -1,7 +1,7 @@
 //! The rule, as a pure function: the lowest lot wins. What lots are is in the SDK's `draw.rs`.
 
-use headwater_policy_sdk::draw::{Lot, hash};
-use headwater_policy_sdk::{Candidate, NodeId};
+use headwater_policy_sdk::v3::draw::{Lot, hash};
+use headwater_policy_sdk::v3::{Candidate, NodeId};
 
 /// Returns the candidate with the lowest lot for this name, regardless of its existing streams.
 pub fn lowest_lot(name: &str, candidates: &[Candidate]) -> Option<NodeId> {

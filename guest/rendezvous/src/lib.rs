@@ -5,7 +5,9 @@
 
 pub mod decide;
 
-use headwater_policy_sdk::{Candidate, Description, NodeId, Policy, Subject, export_policy};
+use headwater_policy_sdk::v3::{
+    Candidate, Description, Policy, Subject, Verdict, export_policy, without_configuration,
+};
 
 /// Chooses the node with the lowest lot for the stream's name, weighted by slots.
 pub struct Rendezvous;
@@ -17,8 +19,12 @@ impl Policy for Rendezvous {
         Description::new("rendezvous", env!("CARGO_PKG_VERSION"), summary)
     }
 
-    fn place(subject: &Subject, candidates: &[Candidate]) -> Option<NodeId> {
-        decide::lowest_lot(&subject.name, candidates)
+    fn configure(text: &str) -> Result<Self, String> {
+        without_configuration(Self, text)
+    }
+
+    fn place(&self, subject: &Subject, candidates: &[Candidate]) -> Verdict {
+        Verdict::prefer(decide::lowest_lot(&subject.name, candidates), "the lowest lot for its name")
     }
 }
 

@@ -1,6 +1,6 @@
 //! The placement rule: matches node reservations against a stream name.
 
-use headwater_policy_sdk::{Candidate, NodeId, least_ratio};
+use headwater_policy_sdk::v3::{Candidate, NodeId, least_ratio};
 
 /// The node label that lists its reserved path prefixes, separated by commas.
 pub const RESERVED: &str = "reserved";
@@ -33,7 +33,7 @@ fn below(name: &str, prefix: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_policy_sdk::Label;
+    use headwater_policy_sdk::v3::Label;
     use proptest::prelude::*;
 
     fn node(id: NodeId, assigned: u64, reserved: Option<&str>) -> Candidate {

@@ -5,7 +5,9 @@
 
 pub mod decide;
 
-use headwater_policy_sdk::{Candidate, Description, NodeId, Policy, Subject, export_policy};
+use headwater_policy_sdk::v3::{
+    Candidate, Description, Policy, Subject, Verdict, export_policy, without_configuration,
+};
 
 /// Chooses the least full node reserved for the stream's longest prefix, or else an unreserved node.
 pub struct Reserved;
@@ -17,8 +19,15 @@ impl Policy for Reserved {
         Description::new("reserved", env!("CARGO_PKG_VERSION"), summary).with_labels()
     }
 
-    fn place(subject: &Subject, candidates: &[Candidate]) -> Option<NodeId> {
-        decide::by_prefix(&subject.name, candidates)
+    fn configure(text: &str) -> Result<Self, String> {
+        without_configuration(Self, text)
+    }
+
+    fn place(&self, subject: &Subject, candidates: &[Candidate]) -> Verdict {
+        Verdict::prefer(
+            decide::by_prefix(&subject.name, candidates),
+            "fewest streams per slot among the nodes for its prefix",
+        )
     }
 }
 

@@ -50,8 +50,12 @@ impl<'a> Value<'a> {
     }
 
     pub fn number(self) -> Option<u16> {
+        self.large_number()?.try_into().ok()
+    }
+
+    pub fn large_number(self) -> Option<u32> {
         let integer = self.value.get_ref().as_integer()?;
-        u16::from_str_radix(integer.as_str(), integer.radix()).ok()
+        u32::from_str_radix(integer.as_str(), integer.radix()).ok()
     }
 
     /// Returns a number with at most two decimals, times 100. Parsing a float would take much more code.

@@ -15,6 +15,7 @@ mod ranges;
 mod route;
 mod selector;
 mod share;
+mod strategy;
 #[cfg(test)]
 mod tests;
 mod warnings;
@@ -33,7 +34,7 @@ impl Policy for Rules {
     fn describe() -> Description {
         let summary =
             "Places by path prefix and node labels, and routes by client network, path and operation.";
-        Description::new("rules", env!("CARGO_PKG_VERSION"), summary).with_labels().with_request()
+        Description::new("rules", env!("CARGO_PKG_VERSION"), summary).with_labels().with_load().with_request()
     }
 
     fn configure(text: &str) -> Result<Self, String> {

@@ -4,14 +4,15 @@ use crate::document::{self, Result, Value};
 use crate::list::{self, List, encode_number, number};
 use crate::prefix::{self, MAX_PREFIX};
 use crate::share::{self, Share};
+use crate::strategy::{self, Strategy};
 use crate::warnings::Placeholders;
 use crate::{fallback, pattern, ranges, selector};
 use headwater_policy_sdk::v3::draw::{Lot, hash};
-use headwater_policy_sdk::v3::{Candidate, Context, Inputs, Subject, Trigger, Verdict, by_ratio, writers};
+use headwater_policy_sdk::v3::{Candidate, Context, Inputs, NodeId, Subject, Trigger, Verdict};
 use std::borrow::Cow;
 use std::collections::BinaryHeap;
 
-const KEYS: [&str; 9] = [
+const KEYS: [&str; 12] = [
     "prefix",
     "pattern",
     "require",
@@ -20,6 +21,9 @@ const KEYS: [&str; 9] = [
     "prefer",
     "nodes-per-tenant",
     "together",
+    "choose",
+    "max-appends",
+    "max-streams",
     "follow-writers",
 ];
 const MAX_RULES: usize = 1024;
@@ -42,7 +46,7 @@ pub const EXCLUDE: usize = 2;
 pub const PREFER: usize = 3;
 const NODES_PER_TENANT: usize = 4;
 const TOGETHER: usize = 5;
-const FOLLOW_WRITERS: usize = 6;
+const STRATEGY: usize = 6;
 /// Set by `require = {}`.
 pub const LIFTS_REQUIRE: usize = 7;
 /// The list of a pattern's segments. Empty for a prefix.
@@ -54,8 +58,9 @@ const SHARE: usize = 10;
 pub fn compile(section: Option<Value>, placeholders: &mut Placeholders) -> Result<Vec<u8>> {
     let (mut paths, mut rules) = (Paths::default(), Vec::new());
     for rule in document::rules(section, MAX_RULES)? {
-        let [prefix, pattern, require, exclude, share, prefer, nodes, together, follow] =
+        let [prefix, pattern, require, exclude, share, prefer, nodes, together, last_step @ ..] =
             rule.fields(KEYS)?;
+        let [choose, max_appends, max_streams, follow_writers] = last_step;
         let (path, segments) = match (prefix, pattern) {
             (Some(prefix), None) => {
                 placeholders.check(prefix, "use `pattern` with * to match any segment");
@@ -86,7 +91,7 @@ pub fn compile(section: Option<Value>, placeholders: &mut Placeholders) -> Resul
             selector::compile(prefer.filter(|it| !it.is_list()))?,
             encode_number(nodes.into()),
             compile_flag(together)?,
-            compile_flag(follow)?,
+            strategy::compile(strategy::Keys { choose, follow_writers, max_appends, max_streams })?,
             vec![lifts_require.into()],
             segments,
             fallback::compile(prefer.filter(|it| it.is_list()))?,
@@ -218,6 +223,10 @@ impl<'a> Rule<'a> {
         Share::decode(self.0.get(SHARE))
     }
 
+    fn strategy(self) -> Strategy<'a> {
+        Strategy(self.0.get(STRATEGY))
+    }
+
     fn nodes_per_tenant(self) -> usize {
         number(self.0.get(NODES_PER_TENANT))
     }
@@ -270,8 +279,9 @@ fn next_slash(name: &str, before: &[u8]) -> usize {
 }
 
 pub fn inputs(table: &[u8]) -> Inputs {
-    let any = |flag| Rule::all(table).any(|rule| rule.has(flag));
-    Inputs::new(any(FOLLOW_WRITERS), any(TOGETHER))
+    let traffic = Rule::all(table).any(|rule| rule.strategy().uses_traffic());
+    let groups = Rule::all(table).any(|rule| rule.has(TOGETHER));
+    Inputs::new(traffic, groups)
 }
 
 pub fn group<'a>(table: &[u8], name: &'a str) -> Option<&'a str> {
@@ -300,7 +310,7 @@ pub fn decide(table: &[u8], subject: &Subject, candidates: &[Candidate], context
     let path = prefix::normalize(&subject.name, MAX_PATH);
     let mut nodes: Vec<_> = candidates.iter().collect();
     let Some(rule) = Rule::find(table, &subject.name, &path) else {
-        return lowest_ratio(subject, &nodes, "no rule matches".into());
+        return verdict(Strategy::default().choose(subject, &nodes, context), "no rule matches".into());
     };
     let mut reason = rule.describe();
 
@@ -348,16 +358,13 @@ pub fn decide(table: &[u8], subject: &Subject, candidates: &[Candidate], context
         reason += &format!(", nodes of tenant \"{tenant}\"");
     }
 
-    let chosen = if rule.has(FOLLOW_WRITERS) {
-        writers::follow(subject, &nodes, context, &writers::Limits::default())
-    } else if context.group.is_some() {
-        context.fewest_groups(nodes.iter().copied()).map(|node| (node, "fewest groups per slot".to_owned()))
-    } else {
-        None
-    };
+    verdict(rule.strategy().choose(subject, &nodes, context), reason)
+}
+
+fn verdict(chosen: Option<(NodeId, String)>, reason: String) -> Verdict {
     match chosen {
         Some((node, why)) => Verdict::node(node, format!("{reason}: {why}")),
-        None => lowest_ratio(subject, &nodes, reason),
+        None => Verdict::no_preference(reason),
     }
 }
 
@@ -395,15 +402,4 @@ fn keep_shard(nodes: &mut Vec<&Candidate>, tenant: u64, count: usize) {
         }
     }
     nodes.retain(|node| Some(&Lot::draw(tenant, node)) <= lowest.peek());
-}
-
-fn lowest_ratio(subject: &Subject, nodes: &[&Candidate], reason: String) -> Verdict {
-    // In a rebalance the owner wins a tie, because moving the stream would gain nothing.
-    let owner = subject.previous.filter(|_| subject.trigger == Trigger::Rebalance);
-    let Some(best) = nodes.iter().min_by(|a, b| by_ratio(a, b)) else {
-        return Verdict::no_preference(reason);
-    };
-    let scaled = |a: &Candidate, b: &Candidate| u128::from(a.assigned) * u128::from(b.slots);
-    let tied = nodes.iter().find(|node| Some(node.id) == owner && scaled(node, best) == scaled(best, node));
-    Verdict::node(tied.unwrap_or(best).id, reason + ": fewest streams per slot")
 }

@@ -516,3 +516,35 @@ proptest! {
         prop_assert_eq!(route(&rules(&text), &Ipv4Addr::from(client).to_string(), &path), expected);
     }
 }
+
+#[test]
+fn choose_selects_the_last_step() {
+    let nodes = [node(1, 0, &[]), node(2, 3, &[("kind", "gpu")]), node(3, 9, &[("kind", "gpu")])];
+    for (keys, expected) in [
+        ("", 2),
+        ("choose = 'spread'", 2),
+        ("choose = 'pack'", 3),
+        ("choose = 'pack'\nmax-streams = 9", 2),
+        ("choose = 'pack'\nmax-appends = 90", 2),
+        ("choose = 'pack'\nmax-appends = 1_000_000_000\nfollow-writers = false", 3),
+    ] {
+        let verdict = place(&rules(&format!("{GPU}{keys}")), "/gpu/a", &nodes);
+        assert_eq!(verdict.choice, Choice::Node(expected), "{keys}");
+    }
+
+    assert_eq!(rules(&format!("{GPU}choose = 'pack'")).inputs(), Inputs::NONE);
+    assert_eq!(rules(&format!("{GPU}choose = 'writers'")).0, rules(&format!("{GPU}follow-writers = true")).0);
+}
+
+#[test]
+fn a_wrong_strategy_names_its_line() {
+    for (keys, expected) in [
+        ("choose = 'packed'", "line 4: `choose` must be \"spread\", \"pack\" or \"writers\""),
+        ("choose = 'pack'\nfollow-writers = true", "line 4: `choose` contradicts `follow-writers`"),
+        ("max-streams = 5", "line 4: `max-streams` must be used with `choose = \"pack\"`"),
+        ("choose = 'pack'\nmax-appends = 0", "line 5: `max-appends` must be a whole number from 1"),
+    ] {
+        let error = Rules::configure(&format!("{GPU}{keys}")).err().unwrap();
+        assert!(error.starts_with(expected), "{keys}: {error}");
+    }
+}

@@ -23,13 +23,12 @@ pub fn line(text: Arguments<'_>) {
 #[cfg(target_arch = "wasm32")]
 #[allow(unsafe_code)]
 mod exports {
+    use crate::bindings::console as bindings;
     use std::cell::Cell;
     use std::fmt::Arguments;
 
     /// More than the host shows, so that it notices when text is cut off.
     const CAPACITY: usize = 17 << 10;
-
-    wit_bindgen::generate!({ path: "wit/console", world: "console", skip: ["start"] });
 
     thread_local! {
         /// The unused part of the buffer. Empty until the host turns printing on.
@@ -55,11 +54,11 @@ mod exports {
 
     struct Console;
 
-    impl exports::headwater::console::output::Guest for Console {
+    impl bindings::exports::headwater::console::output::Guest for Console {
         fn take() -> String {
             String::new()
         }
     }
 
-    export!(Console);
+    bindings::export!(Console with_types_in bindings);
 }

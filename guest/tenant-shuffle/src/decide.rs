@@ -1,7 +1,7 @@
 //! The placement rule: finds the stream's tenant, the tenant's shard, and the least full node in it.
 
-use headwater_policy_sdk::draw::{Lot, hash};
-use headwater_policy_sdk::{Candidate, NodeId, least_ratio};
+use headwater_policy_sdk::v3::draw::{Lot, hash};
+use headwater_policy_sdk::v3::{Candidate, NodeId, least_ratio};
 
 /// Nodes per tenant. A larger shard spreads a tenant's load further but overlaps others more often.
 pub const SHARD: usize = 2;

@@ -5,7 +5,9 @@
 
 pub mod decide;
 
-use headwater_policy_sdk::{Candidate, Description, NodeId, Policy, Subject, export_policy};
+use headwater_policy_sdk::v3::{
+    Candidate, Description, Policy, Subject, Verdict, export_policy, without_configuration,
+};
 
 /// Chooses the least full node in the tenant's shard.
 pub struct TenantShuffle;
@@ -17,8 +19,15 @@ impl Policy for TenantShuffle {
         Description::new("tenant-shuffle", env!("CARGO_PKG_VERSION"), summary)
     }
 
-    fn place(subject: &Subject, candidates: &[Candidate]) -> Option<NodeId> {
-        decide::within_the_shard(&subject.name, candidates)
+    fn configure(text: &str) -> Result<Self, String> {
+        without_configuration(Self, text)
+    }
+
+    fn place(&self, subject: &Subject, candidates: &[Candidate]) -> Verdict {
+        Verdict::prefer(
+            decide::within_the_shard(&subject.name, candidates),
+            "fewest streams per slot in its tenant's shard",
+        )
     }
 }
 

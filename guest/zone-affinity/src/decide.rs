@@ -1,6 +1,6 @@
 //! The placement rule: orders zones by distance, using node labels, and chooses a node in the nearest.
 
-use headwater_policy_sdk::{Candidate, NodeId, Subject, least_ratio};
+use headwater_policy_sdk::v3::{Candidate, NodeId, Subject, least_ratio};
 
 /// The node label that names its zone.
 pub const ZONE: &str = "zone";
@@ -22,7 +22,7 @@ fn zones(subject: &Subject) -> impl Iterator<Item = &str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_policy_sdk::{Label, by_ratio};
+    use headwater_policy_sdk::v3::{Label, by_ratio};
     use proptest::prelude::*;
 
     fn label(key: &str, value: &str) -> Label {

@@ -5,7 +5,9 @@
 
 pub mod decide;
 
-use headwater_policy_sdk::{Candidate, Description, NodeId, Policy, Subject, export_policy};
+use headwater_policy_sdk::v3::{
+    Candidate, Description, Policy, Subject, Verdict, export_policy, without_configuration,
+};
 
 /// Chooses the least full node in the nearest zone that has a candidate.
 pub struct ZoneAffinity;
@@ -17,8 +19,12 @@ impl Policy for ZoneAffinity {
         Description::new("zone-affinity", env!("CARGO_PKG_VERSION"), summary).with_labels()
     }
 
-    fn place(subject: &Subject, candidates: &[Candidate]) -> Option<NodeId> {
-        decide::nearest(subject, candidates)
+    fn configure(text: &str) -> Result<Self, String> {
+        without_configuration(Self, text)
+    }
+
+    fn place(&self, subject: &Subject, candidates: &[Candidate]) -> Verdict {
+        Verdict::prefer(decide::nearest(subject, candidates), "fewest streams per slot in the nearest zone")
     }
 }
 

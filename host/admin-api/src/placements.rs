@@ -1,8 +1,27 @@
 //! `/admin/placements`.
 
+use crate::query;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
+use std::str::FromStr;
+use utoipa::{IntoParams, ToSchema};
+
+/// The query of `GET /admin/placements`.
+#[derive(Clone, Debug, Default, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct PlacementQuery {
+    /// Also return the active policy's recent decisions as a scenario file.
+    #[param(required = false)]
+    pub scenario: bool,
+}
+
+impl FromStr for PlacementQuery {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        Ok(Self { scenario: query::flag(text, "scenario")? })
+    }
+}
 
 /// The placements that a node applied recently, for replay against another policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -12,6 +31,9 @@ pub struct PlacementHistory {
     pub labels: BTreeMap<u64, BTreeMap<String, String>>,
     /// Placements, oldest first.
     pub placements: Vec<Placement>,
+    /// A scenario file for `headwater policy test`. Absent unless it was requested and there is a decision.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scenario: Option<String>,
 }
 
 /// One placement decision.

@@ -66,7 +66,7 @@ impl Requested<'_> {
             }
             None => OnFailure::Fallback,
         };
-        Ok(Settings { config: self.config(view, policy)?, on_failure, can_refuse })
+        Ok(Settings { config: self.config(view, policy)?, on_failure, can_refuse }.for_policy(policy))
     }
 }
 

@@ -48,7 +48,7 @@ fn placement(policies: &Policies, view: &View) -> Option<String> {
     let name = policy_name(view, active);
 
     // The built-in component makes the same decisions as the fallback.
-    if active == Digest::BUILTIN || active.is_default_policy() {
+    if active.decides_natively() {
         None
     } else if let Some(error) = policies.activation_error(view) {
         let effect = match view.policy_settings().on_failure {

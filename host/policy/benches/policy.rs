@@ -9,7 +9,7 @@ use headwater_node_metadata::{Candidate, NodeId, StreamId, Subject};
 use headwater_node_policy::{
     Operation, Options, Ownership, Policies, RouteRequest, builtin, digest_of, native_route,
 };
-use headwater_policy_sdk as sdk;
+use headwater_policy_sdk::v3 as sdk;
 use std::collections::BTreeMap;
 use std::hint::black_box;
 
@@ -77,7 +77,7 @@ fn place(c: &mut Criterion) {
             })
             .collect();
         group.bench_with_input(BenchmarkId::new("native", size), &plain, |b, plain| {
-            b.iter(|| least_ratio::decide::least_ratio(black_box(plain)))
+            b.iter(|| sdk::least_ratio(black_box(plain)))
         });
     }
     group.finish();

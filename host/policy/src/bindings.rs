@@ -54,7 +54,7 @@ macro_rules! bindings {
     };
 }
 
-bindings!(v2, "wit");
+bindings!(v2, "wit/0.2.0");
 bindings!(v3, "wit/0.3.0");
 
 /// The optional interface beside 0.3.0.

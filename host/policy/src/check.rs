@@ -5,7 +5,7 @@
 //! is not a security boundary: a policy can still fail later.
 
 use crate::bindings::{self, v2, v3};
-use crate::code::{Budget, Code, CompileError, compile};
+use crate::code::{Budget, Code, CompilationCache, CompileError, compile};
 use crate::config::{self, ConfigError};
 use crate::console::Console;
 use crate::cost::{self, Cost};
@@ -283,9 +283,20 @@ pub(crate) fn check_header(component: &[u8]) -> Result<(), CheckError> {
 }
 
 /// Loads a component with the standard limits, without running the validation inputs.
-pub(crate) fn load_for_trial(component: &[u8]) -> Result<(Linked, Description), CheckError> {
-    check_header(component)?;
-    let linked = load(&compile(component, Budget::PUSHED)?, FuelBudget::of(component)?, Limits::STANDARD)?;
+pub(crate) fn load_for_trial(
+    component: &[u8],
+    cache: Option<&CompilationCache>,
+) -> Result<(Linked, Description), CheckError> {
+    let code = match cache {
+        Some(cache) => {
+            let engine =
+                engine::routing(Limits::STANDARD).map_err(|error| CheckError::Host(error.to_string()))?;
+            let engine = engine::fingerprint(&engine, Limits::STANDARD);
+            cache.get_or_compile(engine, crate::digest_of(component), || compile_pushed(component))?
+        }
+        None => compile_pushed(component)?,
+    };
+    let linked = load(&code, FuelBudget::of(component)?, Limits::STANDARD)?;
     let description = describe(&linked)?;
     Ok((linked, description))
 }

@@ -112,13 +112,13 @@ pub(crate) fn prepare(linked: &Linked, config: &Config) -> PrepareResult {
 
     store.set_hostcall_fuel(2 * MAX_PREPARED_BYTES);
     let result = policy.headwater_policy_about().call_describe(&mut store).and_then(|about| {
-        Ok((about.needs, policy.headwater_policy_configuration().call_prepare(&mut store, config.text())?))
+        Ok((about, policy.headwater_policy_configuration().call_prepare(&mut store, config.text())?))
     });
-    let (needs, result) = check_call(&mut store, result)?;
+    let (about, result) = check_call(&mut store, result)?;
     let prepared = result.map_err(|message| rejection(config, &message))?;
     check_size("its prepared form", prepared.data.len(), MAX_PREPARED_BYTES)?;
 
-    let needs_request = prepared.uses_request && needs.contains(v3::about::Needs::REQUEST);
+    let needs_request = prepared.uses_request && about.needs.contains(v3::about::Needs::REQUEST);
     let mut headers = if needs_request { prepared.headers } else { Vec::new() };
     headers.iter_mut().for_each(|name| name.make_ascii_lowercase());
     headers.sort();
@@ -131,7 +131,9 @@ pub(crate) fn prepare(linked: &Linked, config: &Config) -> PrepareResult {
     let inputs = linked.extension(&mut store).and_then(|extension| {
         extension.map_or(Ok(Inputs::default()), |it| context::wanted(&mut store, &it, config.text()))
     });
-    let inputs = check_call(&mut store, inputs)?;
+    // `rules` reads load only to pack new streams. It cannot say so, because a description is the same for all
+    // configurations.
+    let inputs = Inputs { load_moves_nothing: about.name == "rules", ..check_call(&mut store, inputs)? };
     Ok(Arc::new(Prepared { data: prepared.data, needs_request, fields, headers, inputs }))
 }
 

@@ -1,4 +1,4 @@
-//! The log of recent decisions. `explain` exports one as a scenario, and `policy history` exports the placements.
+//! The log of recent decisions. `explain` exports one as a scenario, and `policy history` exports all of them.
 //! It is bounded, in memory and not replicated. After a restart it begins at the last snapshot.
 //!
 //! Where apply called the policy, the input is exact. A transfer is decided before it enters the log, so its input
@@ -6,7 +6,7 @@
 
 use crate::history::PlacementRecord;
 use crate::policies::Policies;
-use crate::scenario::export_decision;
+use crate::scenario::{export_case, export_decision};
 use headwater_node_metadata::decision::{Config, Context, Event, PlaceRequest, Trigger, Verdict};
 use headwater_node_metadata::{
     Candidate, Chosen, Digest, Needs, NodeId, Ownership, State, Stream, StreamId, Subject, canonical_name,
@@ -76,6 +76,28 @@ impl Call {
             trigger,
             context: None,
             verdict: None,
+        }
+    }
+
+    fn request(&self) -> PlaceRequest<'_> {
+        let Call { policy, ref config, ref subject, ref candidates, previous, trigger, .. } = *self;
+        PlaceRequest {
+            policy,
+            config,
+            subject,
+            candidates,
+            previous,
+            trigger,
+            context: self.context.as_ref(),
+        }
+    }
+
+    /// Adds the nodes' current labels, which another policy may need.
+    fn add_labels(&mut self, state: &State) {
+        let labels = |id| state.node(id).map(|node| (*node.labels).clone()).unwrap_or_default();
+        self.subject.proposer_labels = labels(self.subject.proposer);
+        for node in &mut self.candidates {
+            node.labels = labels(node.id);
         }
     }
 
@@ -198,11 +220,32 @@ impl ExportedDecision {
     pub fn find(policies: &Policies, stream: StreamId, index: u64) -> Option<ExportedDecision> {
         let is_wanted = |(at, call): &&(u64, Call)| (*at, call.subject.id) == (index, stream);
         let call = policies.decisions.0.lock().decisions.iter().rfind(is_wanted)?.1.clone();
-        let Call { policy, ref config, ref subject, ref candidates, previous, trigger, .. } = call;
-        let context = call.context.as_ref();
-        let request = PlaceRequest { policy, config, subject, candidates, previous, trigger, context };
-        let scenario = export_decision(&request, call.verdict.as_ref());
+        let scenario = export_decision(&call.request(), call.verdict.as_ref());
         Some(ExportedDecision { scenario, is_exact: call.verdict.is_some() })
+    }
+}
+
+impl Policies {
+    /// A scenario file with a case for each recent call of the active policy, under its current configuration.
+    /// `None` if there is no such call.
+    pub fn decisions_as_scenario(&self, state: &State) -> Option<String> {
+        let policy = state.policy(state.active_policy().policy)?;
+        let config = state.policy_settings().config.digest();
+        let is_current =
+            |(_, call): &&(u64, Call)| (call.policy, call.config.digest()) == (policy.digest, config);
+        let decisions = Vec::from_iter(self.decisions.0.lock().decisions.iter().filter(is_current).cloned());
+
+        let mut cases = String::new();
+        for (index, mut call) in decisions {
+            if !policy.needs.labels {
+                call.add_labels(state);
+            }
+            if let Some(verdict) = &call.verdict {
+                let name = format!("{} at log index {index}", call.subject.name);
+                cases += &export_case(&call.request(), &name, verdict);
+            }
+        }
+        (!cases.is_empty()).then(|| format!("about = \"Recent decisions on a cluster.\"\n{cases}"))
     }
 }
 

@@ -17,7 +17,7 @@ use std::sync::OnceLock;
 use wasmtime::component::{TypedFunc, WasmList};
 use wasmtime::error::OutOfMemory;
 use wasmtime::{
-    Config, Engine, InstanceAllocationStrategy, OperatorCost, PoolConcurrencyLimitError,
+    Config, Enabled, Engine, InstanceAllocationStrategy, OperatorCost, PoolConcurrencyLimitError,
     PoolingAllocationConfig, ResourceLimiter, Store, Trap, VariableOperatorCost,
 };
 
@@ -26,7 +26,11 @@ pub const MAX_COMPONENT_BYTES: usize = 8 << 20;
 
 /// Maximum concurrent placements in one process. Apply needs one, and checks and simulations share the rest.
 const PLACEMENT_INSTANCES: u32 = 16;
+/// How much of an instance's memory is reset in place. Returning it to the kernel would cost the next placement a
+/// fault for each page.
 const KEEP_RESIDENT: usize = 256 << 10;
+/// The same if the kernel lists the written pages. Only those count then, instead of the lowest ones.
+const KEEP_WRITTEN: usize = 1 << 20;
 /// Maximum core module instances in one component instance.
 const CORE_INSTANCES: u32 = 16;
 const TABLES: u32 = 4;
@@ -83,6 +87,7 @@ pub struct EngineError(String);
 
 /// Creates the placement engine. Its memory is pooled, so that a fresh instance is cheap.
 pub(crate) fn placement(limits: Limits) -> Result<Engine, EngineError> {
+    let lists_written = PoolingAllocationConfig::is_pagemap_scan_available();
     let mut pool = PoolingAllocationConfig::default();
     pool.total_component_instances(PLACEMENT_INSTANCES)
         .total_core_instances(PLACEMENT_INSTANCES * CORE_INSTANCES)
@@ -93,7 +98,8 @@ pub(crate) fn placement(limits: Limits) -> Result<Engine, EngineError> {
         .max_tables_per_component(TABLES)
         .max_memory_size(limits.memory)
         .table_elements(MAX_TABLE_ELEMENTS)
-        .linear_memory_keep_resident(KEEP_RESIDENT);
+        .pagemap_scan(Enabled::Auto)
+        .linear_memory_keep_resident(if lists_written { KEEP_WRITTEN } else { KEEP_RESIDENT });
     let mut config = common(limits)?;
     config.allocation_strategy(InstanceAllocationStrategy::Pooling(pool));
     Engine::new(&config).map_err(|error| EngineError(format!("{error:#}")))

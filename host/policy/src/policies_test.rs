@@ -258,7 +258,7 @@ fn swap_under_load_succeeds_and_frees_code() {
             );
             assert_eq!(
                 first_use(&policies, second, &subject(), &candidates),
-                Verdict::Node(NodeId(2), "".into())
+                Verdict::Node(NodeId(2), "the highest id".into())
             );
         }
         stop.store(true, Relaxed);

@@ -8,6 +8,7 @@ pub use adapter::TrialPlacement;
 pub use groups::{Groups, Situation};
 
 use crate::check::{CheckError, Description, load_for_trial};
+use crate::code::CompilationCache;
 use crate::console::Console;
 use crate::context;
 use crate::counters::{Cause, Counters};
@@ -124,9 +125,9 @@ pub struct Loaded {
 }
 
 impl Loaded {
-    /// Compiles a component. Blocks.
-    pub fn new(component: &[u8]) -> Result<Loaded, CheckError> {
-        let (linked, description) = load_for_trial(component)?;
+    /// Compiles a component, unless `cache` has its code. Blocks.
+    pub fn new(component: &[u8], cache: Option<&CompilationCache>) -> Result<Loaded, CheckError> {
+        let (linked, description) = load_for_trial(component, cache)?;
         Ok(Loaded { linked, description })
     }
 
@@ -161,7 +162,7 @@ pub struct Trial {
 impl Trial {
     /// Loads and configures a component. Blocks while it compiles.
     pub fn load(component: &[u8], config: &Config) -> Result<Trial, CheckError> {
-        Loaded::new(component)?.trial(config)
+        Loaded::new(component, None)?.trial(config)
     }
 
     /// The same component with another configuration.

@@ -691,3 +691,33 @@ fn stored_policy_without_exports_falls_back() {
     assert!(matches!(first_use(&policies, digest, &subject("/a"), &candidates()), Verdict::Fault(_)));
     assert_eq!(policies.counters().placement_fallback(Cause::Broken), 1);
 }
+
+/// Checks the first word of each page of 4 KiB and then overwrites it, both in the initial memory and in grown memory.
+const DIRTIES_MEMORY: &str = "(drop (memory.grow (i32.const 8)))
+    (local.set $at (i32.const 8192))
+    (loop $pages
+      (if (i32.ne (i32.load (local.get $at)) (i32.eq (local.get $at) (i32.const 1048576))) (then unreachable))
+      (i32.store (local.get $at) (i32.const -1))
+      (local.set $at (i32.add (local.get $at) (i32.const STRIDE)))
+      (br_if $pages (i32.lt_u (local.get $at) (i32.shl (memory.size) (i32.const 16)))))";
+
+/// Nodes would diverge if a placement saw anything of the one before it.
+#[test]
+fn each_placement_starts_with_the_initial_memory() {
+    let policies = policies();
+    // Written pages within and beyond the amount that is reset in place, adjacent and scattered.
+    for stride in [4096, 8192, 16 * 65536 - 8192] {
+        let code = DIRTIES_MEMORY.replace("STRIDE", &stride.to_string());
+        let place = "(param i64 i32 i32 i32 i32 i64 i32 i32 i32 i32) (result i32)";
+        let module = module(Entry::Route, Deed::Panic, When::Provoked)
+            .replace(r#"(export "memory") 1)"#, r#"(export "memory") 40) (data (i32.const 1048576) "\01")"#)
+            .replace(place, &format!("{place} (local $at i32) {code}"));
+        assert!(module.contains("$pages") && module.contains("40)"));
+
+        let digest = with(&policies, component(&world().expect("the WIT"), &module).expect("made"));
+        for _ in 0..20 {
+            let verdict = first_use(&policies, digest, &subject("/a"), &candidates());
+            assert_eq!(verdict, Verdict::Node(NodeId(1), "".into()), "{stride}");
+        }
+    }
+}

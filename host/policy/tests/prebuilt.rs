@@ -93,14 +93,9 @@ fn components_match_their_native_builds() {
         let component = std::fs::read(workspace.component(&name)).expect("prebuilt");
         let (report, _) = check(&component, None, 10, None, &*Env::real().clock).expect("accepted");
         assert_eq!(report.description.name, name);
-        let (version, interfaces) = match name.as_str() {
-            "locality" | "pack" | "probe" | "rules" => {
-                ("0.3.0", "about configuration diagnostics placement routing")
-            }
-            _ => ("0.2.0", "about placement routing"),
-        };
-        let ours = interfaces.split(' ').map(|it| format!("headwater:policy/{it}@{version}"));
-        let ours = ours.chain((version == "0.3.0").then(|| "headwater:context/inputs@0.1.0".to_owned()));
+        let interfaces = ["about", "configuration", "diagnostics", "placement", "routing"];
+        let ours = interfaces.into_iter().map(|it| format!("headwater:policy/{it}@0.3.0"));
+        let ours = ours.chain(["headwater:context/inputs@0.1.0".to_owned()]);
         assert_eq!(BTreeSet::from_iter(report.exports), BTreeSet::from_iter(ours), "{name}");
         decides_as_native(&name, &component);
     }
@@ -113,7 +108,7 @@ fn c_policy_matches_the_native_rule() {
     let component = std::fs::read(workspace.component("least-ratio-c")).expect("prebuilt");
     let (report, _) = check(&component, None, 100, None, &*Env::real().clock).expect("accepted");
     assert_eq!(report.description.name, "least-ratio-c");
-    decide_alike::<LeastRatio>(&component);
+    decide_alike::<LeastRatio>(&component, "");
 }
 
 #[test]

@@ -39,7 +39,7 @@ fn rebuild_reproduces_the_components() {
 #[test]
 fn the_documented_command_builds_the_c_policy() {
     let workspace = Workspace::default();
-    let page = workspace.root().join("docs/policy-interface-0.2.md");
+    let page = workspace.root().join("docs/policies.md");
     let page = std::fs::read_to_string(page).expect("readable");
     let command = page.lines().find(|line| line.starts_with("clang ")).expect("the docs contain the command");
     let (command, made) = command.rsplit_once(" -o ").expect("it names its output");
@@ -52,5 +52,5 @@ fn the_documented_command_builds_the_c_policy() {
     assert!(built.expect("a shell").success(), "clang failed; if it is missing, run `tests/run install`");
     let component = wrap(&std::fs::read(&module).expect("built")).expect("a policy");
     std::fs::remove_file(&module).expect("removed");
-    decide_alike::<LeastRatio>(&component);
+    decide_alike::<LeastRatio>(&component, "");
 }

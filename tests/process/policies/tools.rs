@@ -91,6 +91,48 @@ async fn next(cluster: &Cluster, policy: &str) -> Result<Vec<u64>> {
     Ok(nodes.iter().filter_map(|node| node["gets"].as_u64()).collect())
 }
 
+/// The default policy has put three of nine streams on node 3.
+async fn replay_as_scenarios(cluster: &Cluster) -> Result<()> {
+    let node = cluster.node(3);
+    let file = cluster.dir().join("history.toml");
+    std::fs::write(&file, node.command(&["policy", "history", "--scenarios"]).await?)?;
+    let file = file.to_string_lossy();
+    let same = node.command(&["policy", "test", "builtin", &file]).await?;
+    ensure!(same.contains("9 of 9 cases passed"), "{same}");
+
+    let other = node.try_command(&["policy", "test", "builtin:highest-id", &file]).await?;
+    let report = String::from_utf8(other.stdout)?;
+    ensure!(other.status.code() == Some(1) && report.contains("3 of 9 cases passed"), "{report}");
+    ensure!(report.matches(" at log index ").count() == 6 && report.contains("  /past/"), "{report}");
+    Ok(())
+}
+
+#[test]
+fn a_damaged_or_unwritable_cache_changes_no_result() -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let scenarios = format!("{}/guest/least-ratio/scenarios", env!("CARGO_MANIFEST_DIR"));
+    let test = |cache: &std::path::Path| {
+        let mut command = Command::new(BINARY);
+        let done =
+            command.args(["policy", "test", "builtin", &scenarios]).env("XDG_CACHE_HOME", cache).output()?;
+        ensure!(done.status.success(), "{done:?}");
+        Ok(done.stdout)
+    };
+
+    let report = test(home.path())?;
+    let entry = home.path().join(format!("headwater/policies/{}.code", headwater_node_policy::builtin().0));
+    let code = std::fs::read(&entry)?;
+    ensure!(test(home.path())? == report);
+
+    std::fs::write(&entry, &code[..code.len() / 2])?;
+    ensure!(test(home.path())? == report);
+    ensure!(std::fs::read(&entry)? == code, "the entry was not replaced");
+
+    // Nobody can create a directory below a file.
+    ensure!(test(&entry)? == report);
+    Ok(())
+}
+
 #[test]
 fn policies_are_replayed_forecast_and_cached() {
     run(async {
@@ -117,6 +159,7 @@ fn policies_are_replayed_forecast_and_cached() {
         let other = tool(&cluster, &["policy", "simulate", &highest, "--replay", &path]).await?;
         ensure!(other["on_the_same_node"] == json!([3]), "{other}");
         std::fs::remove_file(&file)?;
+        replay_as_scenarios(&cluster).await?;
 
         cluster.node(1).admin().activate(&digest).await?;
         cluster.settled().await?;

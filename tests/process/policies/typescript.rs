@@ -126,7 +126,7 @@ fn check_offline(project: &Path) -> Result<()> {
     let component = fs::read(project.join("rooms.wasm"))?;
     check(&component, None, 30, None, &*Env::real().clock)?;
     let suite = Suite::parse(&fs::read_to_string(project.join("scenarios/basic.toml"))?)?;
-    let outcomes = suite.run(&Loaded::new(&component)?.trial(&suite.config())?)?;
+    let outcomes = suite.run(&Loaded::new(&component, None)?.trial(&suite.config())?)?;
     ensure!(outcomes.len() == 5 && outcomes.iter().all(|outcome| outcome.passed()), "{outcomes:?}");
     check_loading(&component)
 }
@@ -137,7 +137,7 @@ fn check_loading(component: &[u8]) -> Result<()> {
     let padded = |zone: &str| {
         Config::new(format!(r#"{{ {}"zone": "{zone}" }}"#, " ".repeat(PADDING as usize)).as_str())
     };
-    let policy = Loaded::new(component)?;
+    let policy = Loaded::new(component, None)?;
     for zone in ["zürich", "東京🗼"] {
         let suite = Suite::parse(&IN_ZONE.replace("ZONE", zone))?;
         let outcomes = suite.run(&policy.trial(&padded(zone))?)?;

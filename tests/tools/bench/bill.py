@@ -21,9 +21,13 @@ from servers import Server
 from settings import RESULTS, LabelledRow, Row, Settings
 
 CHATS_PER_SECOND = 5
-# A fifth of the defaults: three nodes, the store and the load share two cores.
-PACK_LIMITS = "max-appends = 1000\nmax-streams = 1000"
-PREFER_RULE = 'place = [{ prefix = "/", prefer = [{ rank = "1" }, { rank = "2" }] }]'
+# A fifth of the default rate: three nodes, the store and the load share two cores.
+PACK_LIMITS = "max-appends = 1000"
+REGIONAL_RULES = """
+place = [{ prefix = "/eu/", require = { region = "eu" }, choose = "pack" }, { prefix = "/", choose = "pack" }]
+route = [{ prefix = "/audit/", operations = ["delete"], action = "reject" }]
+"""
+REGIONS = ["us", "eu", "eu"]
 # Each chat waits for the bucket three times, so fewer would leave the nodes idle.
 FULL_LOAD_CONNECTIONS = 512
 FAILOVER_WRITERS = 12
@@ -71,7 +75,7 @@ async def start(stack: ExitStack, settings: Settings, name: str, size: int) -> D
 
 async def request_rates(deployment: Deployment, delay: int, seconds: int) -> Row:
     """Requests to the bucket per second, once the chats have run for `delay`."""
-    urls = [node.url for node in deployment.nodes]
+    urls = [node.url + prefix for node in deployment.nodes for prefix in ("", "/eu")]
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(streaming_chats(urls, CHATS_PER_SECOND, delay + seconds))
         await asyncio.sleep(delay)
@@ -172,16 +176,25 @@ async def three_nodes(settings: Settings) -> AsyncIterator[LabelledRow]:
         await clusters["pack"].deploy("builtin:pack", PACK_LIMITS)
         compared = {"one_node": await start(stack, settings, "one_node", 1)} | clusters
 
-        with ExitStack() as briefly:
-            prefer = await start(briefly, settings, "prefer", 3)
-            for node in 1, 2:
-                await prefer.command("label", node, f"rank={node}")
-            await prefer.deploy("builtin:rules", PREFER_RULE)
-            yield {"case": "steady"} | await costs(compared | {"prefer": prefer}, 10, seconds, 1.25)
-
+        yield {"case": "steady"} | await costs(compared, 10, seconds, 1.25)
         yield await full_load(clusters, settings)
         yield {"case": "after-burst"} | await costs(compared, 60, seconds, 1.5)
 
         for name, cluster in clusters.items():
             yield {"case": "kill", "policy": name, **await kill_busiest(cluster)}
         yield {"case": "after-failover"} | await costs(compared, 10, seconds, 1.25)
+
+
+async def regions(settings: Settings) -> AsyncIterator[LabelledRow]:
+    """Half of the chats must stay in one region, and rules pack all of them."""
+    with ExitStack() as stack:
+        one_node = await start(stack, settings, "one_node", 1)
+        cluster = await start(stack, settings, "rules", 3)
+        for node, region in enumerate(REGIONS, 1):
+            await cluster.command("label", node, f"region={region}")
+        await cluster.deploy("builtin:rules", REGIONAL_RULES)
+
+        rates = await asyncio.gather(*(request_rates(it, 5, settings.seconds or 30) for it in (one_node, cluster)))
+        used = {region for region, opens in zip(REGIONS, await cluster.opens(), strict=True) if opens}
+        ratio = monthly_cost(rates[1]) / monthly_cost(rates[0])
+        yield {"regions": len(used), "ratio": ratio, "limits": "met" if ratio <= 1.25 * len(used) else "missed"}

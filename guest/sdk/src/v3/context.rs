@@ -1,6 +1,7 @@
 //! Traffic and groups: the types of `wit/context/context.wit`.
 
-use crate::{Candidate, Label, NodeId, by_ratio};
+use super::by_ratio;
+use super::cluster::{self, Candidate, Label, NodeId};
 use std::ops::Add;
 
 /// The optional inputs of [`Policy::place_with`](super::Policy::place_with). They need cluster version 16.
@@ -120,7 +121,7 @@ pub struct NodeContext {
 impl NodeContext {
     /// Returns the value of one of the node's labels.
     pub fn label(&self, key: &str) -> Option<&str> {
-        self.labels.iter().find(|label| label.key == key).map(|label| label.value.as_str())
+        cluster::label(&self.labels, key)
     }
 }
 

@@ -1,27 +1,11 @@
 //! Implements the exports of `wit/0.3.0/policy.wit` and `wit/context/context.wit` for a [`Policy`].
 
-#[allow(missing_docs, unsafe_code, clippy::all)]
-pub mod bindings {
-    wit_bindgen::generate!({
-        path: ["wit/0.3.0", "wit/context"],
-        // Generated macros are named after the world, and `policy` is taken by 0.2.0.
-        inline: "package headwater:sdk;
-            world policy-v3 { include headwater:policy/policy@0.3.0; include headwater:context/extension@0.1.0; }",
-        world: "headwater:sdk/policy-v3",
-        generate_all,
-        skip: ["panic-buffer"],
-        pub_export_macro: true,
-        export_macro_name: "export_world",
-        default_bindings_module: "headwater_policy_sdk::v3::exports::bindings",
-    });
-}
-
 use super::{
     Candidate, Cause, Choice, Context, Decision, Group, Inputs, Label, Load, NodeContext, Operation,
     Ownership, Policy, Rates, Request, Status, Subject, Traffic, Trigger,
 };
-use bindings::exports::headwater::context::inputs;
-use bindings::exports::headwater::policy::{about, configuration, placement, routing};
+use crate::bindings::policy::exports::headwater::context::inputs;
+use crate::bindings::policy::exports::headwater::policy::{about, configuration, placement, routing};
 use std::cell::{Cell, OnceCell};
 use std::mem::ManuallyDrop;
 use std::net::IpAddr;

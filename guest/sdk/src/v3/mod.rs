@@ -28,20 +28,25 @@
 //! export_policy!(InZone);
 //! ```
 
+mod cluster;
 mod context;
+pub mod draw;
 #[cfg(target_arch = "wasm32")]
 #[doc(hidden)]
 pub mod exports;
+pub mod pack;
 #[cfg(target_arch = "wasm32")]
 #[doc(hidden)]
 pub mod panic;
+pub mod spread;
 mod types;
 pub mod writers;
 
 #[doc(inline)]
 pub use crate::__export_v3 as export_policy;
-pub use crate::{Candidate, Label, Load, NodeId, Operation, Ownership, by_ratio, draw, least_ratio};
+pub use cluster::*;
 pub use context::*;
+pub use spread::{by_ratio, least_ratio};
 pub use types::*;
 
 /// A configured policy. Every result must depend only on the configuration and the arguments.
@@ -121,6 +126,14 @@ pub trait Policy: Sized + 'static {
     }
 }
 
+/// The [`configure`](Policy::configure) of a policy that takes no configuration: returns `policy` for an empty text.
+pub fn without_configuration<P>(policy: P, text: &str) -> Result<P, String> {
+    match text.trim() {
+        "" => Ok(policy),
+        _ => Err("this policy takes no configuration".into()),
+    }
+}
+
 /// Exports a [`Policy`] when the crate is built for `wasm32`. Does nothing on other targets.
 #[doc(hidden)]
 #[macro_export]
@@ -148,7 +161,7 @@ macro_rules! __export_v3 {
                 $crate::v3::panic::install_hook()
             }
 
-            $crate::v3::exports::bindings::export_world! { __Exported with_types_in $crate::v3::exports::bindings }
+            $crate::bindings::policy::export! { __Exported with_types_in $crate::bindings::policy }
         };
     };
 }

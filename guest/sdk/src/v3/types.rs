@@ -1,6 +1,6 @@
-//! The types that are new or different in interface 0.3.0.
+//! The arguments and results of a policy's functions.
 
-use crate::{Label, NodeId, Ownership};
+use super::cluster::{self, Label, NodeId, Ownership};
 use std::net::IpAddr;
 
 /// A policy's name and the inputs it needs.
@@ -85,7 +85,7 @@ pub struct Subject {
 impl Subject {
     /// Returns the value of one of the proposer's labels.
     pub fn proposer_label(&self, key: &str) -> Option<&str> {
-        self.proposer_labels.iter().find(|label| label.key == key).map(|label| label.value.as_str())
+        cluster::label(&self.proposer_labels, key)
     }
 }
 
@@ -113,6 +113,11 @@ impl Verdict {
     /// Chooses a candidate.
     pub fn node(node: NodeId, reason: impl Into<String>) -> Self {
         Self { choice: Choice::Node(node), reason: reason.into() }
+    }
+
+    /// Chooses a candidate, or has no preference if there is none.
+    pub fn prefer(node: Option<NodeId>, reason: impl Into<String>) -> Self {
+        node.map_or_else(|| Self::no_preference(""), |node| Self::node(node, reason))
     }
 
     /// Lets the host choose among all candidates.

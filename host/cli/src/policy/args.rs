@@ -132,7 +132,12 @@ pub(crate) enum ClusterCommand {
         export: Option<String>,
     },
     /// Print a node's recent placements as JSON, for `simulate --replay`.
-    History,
+    History {
+        /// Print the active policy's last decisions, up to 1,000, as a scenario file. `policy test` then names each
+        /// one that differs.
+        #[arg(long)]
+        scenarios: bool,
+    },
     /// Predict where a policy would place the next streams, given the current cluster state.
     Forecast {
         /// Policy digest, digest prefix or name.

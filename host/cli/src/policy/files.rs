@@ -4,8 +4,8 @@ use crate::output::format::escape;
 use anyhow::Context;
 use headwater_node_env::Env;
 use headwater_node_policy::scenario::Suite;
-use headwater_node_policy::{Console, Loaded, Trial, rules};
-use std::path::Path;
+use headwater_node_policy::{CompilationCache, Console, Loaded, Trial, rules};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub(crate) use headwater_node_server::input::{read_component, read_config, read_text};
@@ -17,10 +17,22 @@ pub(crate) fn console(label: &'static str) -> Arc<Console> {
 }
 
 /// Compiles the component of `source`. `label` precedes each line that the policy prints.
-pub(crate) fn load(source: &Source, component: &[u8], label: &'static str) -> anyhow::Result<Loaded> {
-    let policy =
-        Loaded::new(component).with_context(|| format!("cannot load policy {}", source.path.display()))?;
+pub(crate) fn load(
+    env: &Env,
+    source: &Source,
+    component: &[u8],
+    label: &'static str,
+) -> anyhow::Result<Loaded> {
+    let policy = Loaded::new(component, user_cache(env).as_ref())
+        .with_context(|| format!("cannot load policy {}", source.path.display()))?;
     Ok(policy.with_console(console(label)))
+}
+
+/// The compiled code of earlier commands. `None` if the user has no writable directory for it.
+fn user_cache(env: &Env) -> Option<CompilationCache> {
+    let configured = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    let base = configured.or_else(|| Some(std::env::home_dir()?.join(".cache")))?;
+    CompilationCache::open_for_user(env, &base.join("headwater/policies")).ok()
 }
 
 /// Configures a policy with the configuration of `source`, or without one.

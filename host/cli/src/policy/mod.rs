@@ -12,6 +12,7 @@ mod deploy;
 mod failures;
 mod files;
 mod forecast;
+mod history;
 mod list;
 mod log;
 mod manage;
@@ -34,7 +35,6 @@ pub(crate) use args::PolicyArgs;
 pub(crate) use deploy::{Choice, Release, diff};
 
 use crate::client::AdminFlags;
-use crate::output::print_json;
 use args::{ClusterCommand, OfflineCommand, PolicyCommand};
 use headwater_node_admin_api::Exit;
 use headwater_node_env::Env;
@@ -109,7 +109,7 @@ async fn run_on_cluster(command: ClusterCommand, admin: &AdminFlags, env: Env) -
         ClusterCommand::Log { export: Some(id), .. } => failures::export(&client, &id, as_json).await?,
         ClusterCommand::Log { failures: true, .. } => failures::list(&client, as_json).await?,
         ClusterCommand::Log { .. } => log::run(&client, as_json).await?,
-        ClusterCommand::History => print_json(&client.get("/admin/placements").await?),
+        ClusterCommand::History { scenarios } => history::run(&client, scenarios, as_json).await?,
         ClusterCommand::Forecast { policy, config, streams, names } => {
             forecast::run(&client, &policy, read_config(config)?, streams, names.as_deref(), as_json).await?;
         }

@@ -9,22 +9,20 @@ macro_rules! embed {
 
 const SOURCES: &[(&str, &str)] = embed!(
     "LICENSE",
-    "src/choose.rs",
+    "src/bindings/console.rs",
+    "src/bindings/policy.rs",
     "src/console.rs",
-    "src/draw.rs",
-    "src/exports.rs",
     "src/lib.rs",
-    "src/types.rs",
+    "src/v3/cluster.rs",
     "src/v3/context.rs",
+    "src/v3/draw.rs",
     "src/v3/exports.rs",
     "src/v3/mod.rs",
+    "src/v3/pack.rs",
     "src/v3/panic.rs",
+    "src/v3/spread.rs",
     "src/v3/types.rs",
-    "src/v3/writers.rs",
-    "wit/policy.wit",
-    "wit/0.3.0/policy.wit",
-    "wit/console/console.wit",
-    "wit/context/context.wit"
+    "src/v3/writers.rs"
 );
 const MANIFEST: &str = include_str!("template/sdk.toml.in");
 

@@ -106,7 +106,7 @@ pub(crate) fn run(args: &SimulateArgs, env: &Env, as_json: bool) -> anyhow::Resu
 fn load_policy(env: &Env, path: &Path, config: Option<&Path>, label: &'static str) -> anyhow::Result<Policy> {
     let source = Source::read(env, path, config)?;
     let component = build::component_of(&source, env)?;
-    let policy = configure(&source, &load(&source, &component, label)?)?;
+    let policy = configure(&source, &load(env, &source, &component, label)?)?;
     for warning in rules::hidden_routes(&policy, &source.config.unwrap_or_default()) {
         note!("{label}warning: {warning}");
     }

@@ -29,7 +29,7 @@ pub(crate) fn run(args: &TestArgs, env: &Env, as_json: bool) -> anyhow::Result<E
     let (source, scenario_paths) = read_source(env, args)?;
     let mut scenarios = find_scenarios(env, &source, &scenario_paths)?;
     let component = super::build::component_of(&source, env)?;
-    let policy = load(&source, &component, "")?;
+    let policy = load(env, &source, &component, "")?;
     check_rules(&source, &policy)?;
     let name = &policy.description().name;
     scenarios::keep_for(&mut scenarios, name);

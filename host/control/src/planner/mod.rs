@@ -40,6 +40,7 @@ pub struct Plan {
     /// Why there is no plan.
     pub(crate) error: Option<EvaluateError>,
     pub(crate) uses_traffic: bool,
+    pub(crate) uses_load: bool,
     /// The nodes whose traffic the policy needs and did not get.
     pub(crate) missing: Vec<NodeId>,
 }
@@ -102,7 +103,11 @@ pub(crate) struct Options<'a> {
 /// Plans the fewest transfers that satisfy the active policy. The default one's shares are computed without calling it.
 pub(crate) fn rebalance(view: &View, placement: &dyn Placement, options: &Options<'_>) -> Plan {
     match view.asked_policy() {
-        Some(policy) if !policy.digest.is_default_policy() => by_policy::plan(view, placement, options),
+        Some(policy) if !policy.digest.is_default_policy() => {
+            let uses_load = policy.needs.load && !view.inputs(placement).load_moves_nothing;
+            let busy = if uses_load { options.busy } else { &BTreeMap::new() };
+            Plan { uses_load, ..by_policy::plan(view, placement, &Options { busy, ..*options }) }
+        }
         _ => by_share::plan(view, options.damping),
     }
 }
@@ -115,11 +120,10 @@ fn with_traffic(
     damping: Option<&Damping>,
     has_time: &dyn Fn() -> bool,
 ) -> Plan {
-    let uses_load = view.asked_policy().is_some_and(|policy| policy.needs.load);
-    let loads =
-        traffic.streams.iter().filter(|_| uses_load).map(|(id, it)| {
-            (*id, StreamLoad { appends: it.total.appends as u64, bytes: it.total.bytes as u64 })
-        });
+    let loads = traffic
+        .streams
+        .iter()
+        .map(|(id, it)| (*id, StreamLoad { appends: it.total.appends as u64, bytes: it.total.bytes as u64 }));
     let busy = &BTreeMap::from_iter(loads);
     let none = ClusterTraffic::default();
     let traffic = if view.inputs(placement).traffic { traffic } else { &none };

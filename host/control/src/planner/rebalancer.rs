@@ -119,13 +119,12 @@ impl Rebalancer {
             // Such a node looks idle, and its clients seem to connect to the owners.
             plan.steps.retain(|step| step.fixes_violation);
         }
-        let Plan { mut steps, cooling_down, unstable, uses_traffic, .. } = plan;
+        let Plan { mut steps, cooling_down, unstable, uses_traffic, uses_load, .. } = plan;
         // Traffic can change without a log entry.
         if steps.is_empty() && cooling_down == 0 && problem.is_none() && !uses_traffic {
             self.balanced_index = view.index();
         }
         let report = AutoReport { pending: steps.len() as u64, cooling_down, unstable, problem };
-        let uses_load = view.asked_policy().is_some_and(|policy| policy.needs.load);
         let (interval, settle_time) = match (uses_traffic, uses_load) {
             (true, _) => (TRAFFIC_PLAN_INTERVAL, TRAFFIC_SETTLE_TIME),
             (false, true) => (PLAN_INTERVAL, LOAD_SETTLE_TIME),

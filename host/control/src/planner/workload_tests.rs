@@ -20,7 +20,7 @@ enum Policy {
 
 impl Placement for Policy {
     fn inputs(&self, _: Digest, _: &headwater_node_metadata::decision::Config) -> Inputs {
-        Inputs { traffic: *self == Policy::Locality, groups: *self == Policy::Rooms }
+        Inputs { traffic: *self == Policy::Locality, groups: *self == Policy::Rooms, ..Inputs::default() }
     }
     fn group(&self, request: &GroupRequest<'_>) -> Result<Option<Arc<str>>, Verdict> {
         Ok(sdk::segment_after("/rooms/", request.name).map(Arc::from))

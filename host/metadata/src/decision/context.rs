@@ -18,6 +18,8 @@ pub struct Inputs {
     pub traffic: bool,
     /// Groups.
     pub groups: bool,
+    /// Whether a rebalance ignores load, although the policy receives it.
+    pub load_moves_nothing: bool,
 }
 
 impl Inputs {

@@ -91,6 +91,20 @@ pub struct Settings {
     pub can_refuse: bool,
 }
 
+impl Settings {
+    /// The settings with which to activate `policy`.
+    ///
+    /// The default policy is never enforced: it permits every node and its fallback decides the same, while
+    /// enforcing it would make revivals and the first append of a single node wait for a decision.
+    pub fn for_policy(self, policy: Digest) -> Settings {
+        if policy.is_default_policy() {
+            Settings { config: self.config, ..Settings::default() }
+        } else {
+            self
+        }
+    }
+}
+
 /// The time after an activation in which the nodes roll it back if it places worse than the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

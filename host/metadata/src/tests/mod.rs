@@ -77,7 +77,7 @@ impl Placement for Fake {
     }
 
     fn inputs(&self, _: Digest, _: &Config) -> Inputs {
-        Inputs { traffic: false, groups: self.group.is_some() }
+        Inputs { groups: self.group.is_some(), ..Inputs::default() }
     }
 
     fn group(&self, request: &GroupRequest<'_>) -> Result<Option<Arc<str>>, Verdict> {

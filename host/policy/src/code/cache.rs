@@ -1,5 +1,5 @@
-//! On-disk compilation cache, so that a restart does not recompile. An entry that is corrupt, or from another
-//! node or version, is a miss and gets replaced.
+//! On-disk compilation cache, so that neither a restart nor the next `policy test` recompiles. An entry that is
+//! corrupt, or from another node, user or version, is a miss and gets replaced.
 
 use super::Code;
 use aws_lc_rs::hmac::{self, HMAC_SHA256};
@@ -14,6 +14,8 @@ const TAG_BYTES: usize = 32;
 const HEADER_BYTES: usize = 8 + 32 + 32;
 const KEY: &str = "key";
 const EXTENSION: &str = "code";
+/// The entries of a user's cache. The code of a TypeScript policy has about 7 MB.
+const MAX_USER_ENTRIES: usize = 16;
 
 /// A directory of machine code, authenticated with a node-local key.
 #[derive(Clone)]
@@ -26,14 +28,22 @@ pub struct CompilationCache {
 impl CompilationCache {
     /// Opens the cache in `folder`, within the data directory. Creates the directory if necessary.
     pub fn open(env: &Env, folder: &Path) -> io::Result<CompilationCache> {
+        Self::with_key(env, folder, env.disk.read(&folder.join(KEY)))
+    }
+
+    /// Opens a cache in a `folder` that other users may be able to write to. A key that they could know is replaced.
+    pub fn open_for_user(env: &Env, folder: &Path) -> io::Result<CompilationCache> {
+        Self::with_key(env, folder, env.disk.read_secret(&folder.join(KEY)))
+    }
+
+    fn with_key(env: &Env, folder: &Path, stored: io::Result<Vec<u8>>) -> io::Result<CompilationCache> {
         env.disk.create_dir_all(folder)?;
-        let file = folder.join(KEY);
-        let key = match env.disk.read(&file).ok().and_then(|key| key.try_into().ok()) {
+        let key = match stored.ok().and_then(|key| key.try_into().ok()) {
             Some(key) => key,
             None => {
                 let mut key = [0; 32];
                 env.entropy.fill(&mut key);
-                env.disk.write_secret(&file, &key)?;
+                env.disk.write_secret(&folder.join(KEY), &key)?;
                 key
             }
         };
@@ -75,6 +85,26 @@ impl CompilationCache {
             }
         }
         Ok(())
+    }
+
+    /// Returns a component's code from a user's cache, or else compiles and stores it. A full cache starts anew.
+    pub(crate) fn get_or_compile<E>(
+        &self,
+        engine: Digest,
+        component: Digest,
+        compile: impl FnOnce() -> Result<Code, E>,
+    ) -> Result<Code, E> {
+        if let Some(code) = self.find(engine, component) {
+            return Ok(code);
+        }
+
+        let code = compile()?;
+        // One file is the key.
+        let has_room = self.disk.list(&self.folder).is_ok_and(|files| files.len() <= MAX_USER_ENTRIES);
+        let name = component.to_string();
+        // After a failure, the next command compiles again.
+        let _ = self.insert(engine, component, &code, |other| has_room || other == name);
+        Ok(code)
     }
 
     fn file(&self, component: Digest) -> PathBuf {
@@ -141,5 +171,45 @@ mod tests {
             CompilationCache::open(&env, folder).is_ok_and(|cache| cache.find(engine, component).is_some()),
             "the key stays"
         );
+    }
+
+    /// Looks up a component, and returns whether it was cached.
+    fn is_hit(cache: &CompilationCache, component: u8) -> bool {
+        let mut is_hit = true;
+        let code = cache.get_or_compile(Digest([1; 32]), Digest([component; 32]), || {
+            is_hit = false;
+            Ok::<_, ()>(Code([component].into()))
+        });
+        assert_eq!(*code.unwrap().0, [component]);
+        is_hit
+    }
+
+    #[test]
+    fn a_users_cache_is_bounded() {
+        let env = World::new(1).env("a");
+        let folder = Path::new("/cache");
+        let cache = CompilationCache::open_for_user(&env, folder).unwrap();
+        for component in 0..50 {
+            assert!(!is_hit(&cache, component) && is_hit(&cache, component));
+            assert!(env.disk.list(folder).unwrap().len() <= MAX_USER_ENTRIES + 1);
+        }
+        assert!(is_hit(&cache, 48));
+    }
+
+    #[test]
+    #[allow(clippy::disallowed_methods, reason = "the simulated disk has no permissions")]
+    fn a_key_that_others_could_know_is_not_trusted() {
+        use std::os::unix::fs::{PermissionsExt, symlink};
+        let folder = tempfile::tempdir().unwrap();
+        let key = folder.path().join(KEY);
+        let is_cached = || is_hit(&CompilationCache::open_for_user(&Env::real(), folder.path()).unwrap(), 1);
+        assert!(!is_cached() && is_cached());
+
+        std::fs::set_permissions(&key, PermissionsExt::from_mode(0o644)).unwrap();
+        assert!(!is_cached() && is_cached());
+
+        std::fs::rename(&key, folder.path().join("elsewhere")).unwrap();
+        symlink("elsewhere", &key).unwrap();
+        assert!(!is_cached() && is_cached());
     }
 }

@@ -30,7 +30,7 @@ fn decide(config: &str, trigger: Trigger) -> (Option<u64>, String) {
         group: Some(Group { prefix: "/rooms/a".into(), streams: 4, home: Some(NodeId(2)), traffic }),
         nodes: vec![NodeContext { id: NodeId(3), groups: 7, load: Some(rates), ..NodeContext::default() }],
     };
-    let trial = Loaded::new(PROBE).unwrap().trial(&Config::new(config)).unwrap();
+    let trial = Loaded::new(PROBE, None).unwrap().trial(&Config::new(config)).unwrap();
     let decided = trial.decide(&subject, &candidates(), None, trigger, &context).unwrap();
     (decided.node.map(|node| node.0), decided.reason.to_string())
 }
@@ -67,7 +67,10 @@ fn invalid_groups_are_logged_faults() {
     }
     assert_eq!((policies.faults(policy), policies.failures().len()), (4, 4));
     assert_eq!(policies.failures()[0].input, "group of /rooms/ab/1");
-    assert_eq!(policies.inputs(policy, &Config::new("context /")), Inputs { traffic: true, groups: false });
+    assert_eq!(
+        policies.inputs(policy, &Config::new("context /")),
+        Inputs { traffic: true, ..Inputs::default() }
+    );
     assert_eq!(policies.inputs(builtin().0, &Config::default()), Inputs::default());
 }
 
@@ -86,6 +89,6 @@ fn check_runs_the_optional_functions() {
 
 #[test]
 fn warnings_are_bounded_single_lines() {
-    let trial = Loaded::new(PROBE).unwrap().trial(&Config::new(&"warn odd\n".repeat(30))).unwrap();
+    let trial = Loaded::new(PROBE, None).unwrap().trial(&Config::new(&"warn odd\n".repeat(30))).unwrap();
     assert_eq!(trial.warnings(&candidates()), ["odd on 2 nodes"; 20]);
 }

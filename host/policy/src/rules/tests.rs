@@ -3,7 +3,7 @@ use crate::scenario::Suite;
 use crate::{Loaded, shipped};
 
 fn rules() -> Loaded {
-    Loaded::new(shipped::get("rules").unwrap()).unwrap()
+    Loaded::new(shipped::get("rules").unwrap(), None).unwrap()
 }
 
 #[test]

@@ -1,11 +1,15 @@
 //! Compares expected and actual placements. Pure.
 
+use crate::trial::Node;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The expected owners of a case's streams.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(untagged, expecting = "expected a node's id, a list of ids, a table of ids and counts, or a keyword")]
+#[serde(
+    untagged,
+    expecting = "expected a node's id, a list of ids, a table of ids and counts, a table of labels, or a keyword"
+)]
 pub enum Expected {
     /// This node owns every stream.
     Node(u64),
@@ -13,9 +17,30 @@ pub enum Expected {
     Any(Vec<u64>),
     /// The number of streams on each node.
     Counts(BTreeMap<String, u64>),
+    /// Each stream is owned by a node with all of these labels.
+    Labels(BTreeMap<String, LabelValues>),
     /// `none`: there is no candidate. `refused`: the policy refuses. `any`: anything but a failure.
     /// `one-node`: all streams, or those of each tenant, share a node.
     Word(String),
+}
+
+/// The accepted values of a label.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(untagged)]
+pub enum LabelValues {
+    /// Only this one.
+    One(String),
+    /// Any of these.
+    Any(Vec<String>),
+}
+
+impl LabelValues {
+    fn as_slice(&self) -> &[String] {
+        match self {
+            LabelValues::One(value) => std::slice::from_ref(value),
+            LabelValues::Any(values) => values,
+        }
+    }
 }
 
 /// A line of a comparison.
@@ -78,6 +103,7 @@ impl Expected {
                 let ids = counts.keys().map(|id| id.parse().map_err(|_| format!("invalid node id {id:?}")));
                 ids.collect::<Result<_, _>>()?
             }
+            Expected::Labels(_) => Vec::new(),
             Expected::Word(word) if ["one-node", "none", "refused", "any"].contains(&word.as_str()) => {
                 Vec::new()
             }
@@ -94,7 +120,7 @@ impl Expected {
     }
 
     /// Compares with the actual owners of each tenant's streams. Each count may differ by up to `within`.
-    pub(super) fn compare(&self, tenants: &BTreeMap<u64, Taken>, within: u64) -> Vec<Line> {
+    pub(super) fn compare(&self, tenants: &BTreeMap<u64, Taken>, within: u64, nodes: &[Node]) -> Vec<Line> {
         let mut all = Taken::new();
         tenants.values().flatten().for_each(|(who, count)| *all.entry(*who).or_default() += count);
         let taken = &all;
@@ -112,6 +138,14 @@ impl Expected {
             Expected::Any(ids) => {
                 vec![self.all_of_them(taken, |who| matches!(who, Owner::Node(id) if ids.contains(&id)))]
             }
+            Expected::Labels(_) => {
+                vec![
+                    self.all_of_them(
+                        taken,
+                        |who| matches!(who, Owner::Node(id) if self.has_labels(id, nodes)),
+                    ),
+                ]
+            }
             Expected::Word(_) if self.is("any") => vec![self.all_of_them(taken, |_| true)],
             Expected::Word(_) if self.is("refused") => {
                 vec![self.all_of_them(taken, |who| who == Owner::Refused)]
@@ -120,11 +154,20 @@ impl Expected {
         }
     }
 
+    /// Whether a node has the expected labels, if any are named.
+    pub(super) fn has_labels(&self, id: u64, nodes: &[Node]) -> bool {
+        let Expected::Labels(labels) = self else { return true };
+        let Some(node) = nodes.iter().find(|node| node.id == id) else { return false };
+        labels
+            .iter()
+            .all(|(key, values)| node.labels.get(key).is_some_and(|it| values.as_slice().contains(it)))
+    }
+
     fn all_of_them(&self, taken: &Taken, right: impl Fn(Owner) -> bool) -> Line {
         Line::new(taken.keys().all(|who| right(*who)), self.in_words(), describe(taken))
     }
 
-    fn in_words(&self) -> String {
+    pub(super) fn in_words(&self) -> String {
         match self {
             Expected::Node(node) => name(Owner::Node(*node)),
             Expected::Any(ids) => {
@@ -132,6 +175,11 @@ impl Expected {
                 format!("one of nodes {}", ids.join(", "))
             }
             Expected::Counts(_) => "counts".to_owned(),
+            Expected::Labels(labels) => {
+                let labels =
+                    labels.iter().map(|(key, values)| format!("{key}={}", values.as_slice().join("|")));
+                format!("a node with {}", Vec::from_iter(labels).join(", "))
+            }
             Expected::Word(_) if self.is("none") => name(Owner::None),
             Expected::Word(word) => word.clone(),
         }

@@ -3,8 +3,8 @@
 use super::file::TRIGGERS;
 use crate::routing::{Operation, Ownership, RequestData};
 use crate::trial::NodeLoad;
-use headwater_node_metadata::NodeId;
 use headwater_node_metadata::decision::{Context, PlaceRequest, PlacementCause, Rates, Traffic, Verdict};
+use headwater_node_metadata::{NodeId, least_ratio};
 use std::collections::BTreeMap;
 
 const FAILED: &str = "A call that failed on a cluster.";
@@ -18,16 +18,23 @@ pub(crate) fn export_placement(request: &PlaceRequest<'_>) -> String {
 
 /// The case expects `verdict`. A rebuilt input has none.
 pub(crate) fn export_decision(request: &PlaceRequest<'_>, verdict: Option<&Verdict>) -> String {
-    let expectation = match verdict {
-        Some(Verdict::Node(node, _)) if request.candidates.iter().any(|it| it.id == *node) => {
-            format!("expect = {node}")
+    match verdict.map(|verdict| expectation(request, verdict)) {
+        Some(Some(expectation)) => placement(request, DECIDED, &expectation),
+        Some(None) => export_placement(request),
+        None => placement(request, REBUILT, ANY),
+    }
+}
+
+/// `None` for a failure.
+fn expectation(request: &PlaceRequest<'_>, verdict: &Verdict) -> Option<String> {
+    match verdict {
+        Verdict::Node(node, _) if request.candidates.iter().any(|it| it.id == *node) => {
+            Some(format!("expect = {node}"))
         }
-        Some(Verdict::Refuse(_)) => "expect = \"refused\"".to_owned(),
-        Some(Verdict::NoPreference(_)) => format!("{ANY}\nfallback = \"no-answer\""),
-        Some(Verdict::Node(..) | Verdict::Fault(_)) => return export_placement(request),
-        None => return placement(request, REBUILT, ANY),
-    };
-    placement(request, DECIDED, &expectation)
+        Verdict::Refuse(_) => Some("expect = \"refused\"".to_owned()),
+        Verdict::NoPreference(_) => Some(format!("{ANY}\nfallback = \"no-answer\"")),
+        Verdict::Node(..) | Verdict::Fault(_) => None,
+    }
 }
 
 /// The case passes once the stream gets one of the candidates, which are the nodes that the loss of `lost` leaves.
@@ -37,12 +44,34 @@ pub fn export_outage(request: &PlaceRequest<'_>, lost: &str) -> String {
     placement(request, &about, &format!("expect = [{}]", survivors.join(", ")))
 }
 
+/// One case of a file with many, which has its own nodes and no configuration. It expects what `verdict` led to.
+pub(crate) fn export_case(request: &PlaceRequest<'_>, name: &str, verdict: &Verdict) -> String {
+    let expectation = match (verdict, least_ratio::choose(request.candidates)) {
+        (Verdict::NoPreference(_), Some(node)) => format!(
+            "expect = {node}
+fallback = \"no-answer\""
+        ),
+        _ => expectation(request, verdict).unwrap_or_else(|| ANY.to_owned()),
+    };
+    let lines = [case(request, name), vec![expectation], nodes(request, "place.nodes")].concat();
+    lines.join(
+        "
+",
+    ) + "
+"
+}
+
 fn placement(request: &PlaceRequest<'_>, about: &str, expectation: &str) -> String {
+    let header = header(about, request.config.text());
+    finish(&[header, nodes(request, "nodes"), case(request, "recorded placement")].concat(), expectation)
+}
+
+fn nodes(request: &PlaceRequest<'_>, section: &str) -> Vec<String> {
     let subject = request.subject;
-    let mut lines = header(about, request.config.text());
+    let mut lines = Vec::new();
     for node in request.candidates {
         lines.push(format!(
-            "\n[[nodes]]\nid = {}\nslots = {}\nassigned = {}",
+            "\n[[{section}]]\nid = {}\nslots = {}\nassigned = {}",
             node.id, node.slots, node.assigned
         ));
         lines.extend(table("labels", &node.labels));
@@ -65,23 +94,27 @@ fn placement(request: &PlaceRequest<'_>, about: &str, expectation: &str) -> Stri
     }
     for (id, labels) in others {
         if request.candidates.iter().all(|node| node.id != id) {
-            lines.push(format!("\n[[nodes]]\nid = {id}\nslots = 0 # not a candidate"));
+            lines.push(format!("\n[[{section}]]\nid = {id}\nslots = 0 # not a candidate"));
             lines.extend(table("labels", labels));
         }
     }
+    lines
+}
 
-    lines.extend([
-        "\n[[place]]\nname = \"recorded placement\"".to_owned(),
+fn case(request: &PlaceRequest<'_>, name: &str) -> Vec<String> {
+    let subject = request.subject;
+    let mut lines = vec![
+        format!("\n[[place]]\nname = {}", quote(name)),
         format!("stream = {}", quote(&subject.name)),
         format!("id = {}", subject.id.0),
         format!("content-type = {}", quote(&subject.content_type)),
         format!("proposer = {}", subject.proposer),
-    ]);
+    ];
     lines.extend(request.previous.map(|node| format!("previous = {node}")));
     let trigger = TRIGGERS.iter().find(|(_, trigger)| *trigger == request.trigger);
     lines.extend(trigger.map(|(name, _)| format!("trigger = \"{name}\"")));
     lines.extend(request.context.into_iter().flat_map(inputs));
-    finish(&lines, expectation)
+    lines
 }
 
 fn inputs(context: &Context) -> Vec<String> {

@@ -14,7 +14,7 @@
 //! name = "in the zone of the request"
 //! stream = "/orders/1"
 //! proposer = 1
-//! expect = 1                              # or [1, 2], "none", { 1 = 80, 2 = 20 } with count = 100
+//! expect = 1                              # or [1, 2], { zone = "a" }, "none", { 1 = 80, 2 = 20 } with count = 100
 //!
 //! [[route]]
 //! name = "to the owner"
@@ -34,7 +34,7 @@ mod syntax;
 
 pub use expect::{Expected, Line};
 pub use export::export_outage;
-pub(crate) use export::{export_decision, export_placement, export_route};
+pub(crate) use export::{export_case, export_decision, export_placement, export_route};
 pub use file::Suite;
 pub use run::Outcome;
 

@@ -16,7 +16,8 @@ impl Suite {
     }
 
     /// Repeats each placement case without each node, and with `with_zones` also without each zone. A repetition
-    /// passes if the streams that had a node still get one, and the policy fails on none of them.
+    /// passes if the streams that had a node still get one, with the labels that the case expects, and the policy
+    /// fails on none of them.
     pub fn run_outages(&self, policy: &Trial, with_zones: bool) -> Result<Vec<Outcome>, ResourceError> {
         let mut outcomes = Vec::new();
         // A check asks about one node, so it has no other to choose.
@@ -89,7 +90,19 @@ fn repeat(
             Line::Differs { expected, found }
         }
     };
-    Ok(Outcome { name: case.name.clone(), asked: describe_case(case, survivors), lines: vec![line] })
+    let lines = [line].into_iter().chain(misplaced(case, survivors, &after)).collect();
+    Ok(Outcome { name: case.name.clone(), asked: describe_case(case, survivors), lines })
+}
+
+/// Names the first stream whose node lacks a label that the case expects.
+fn misplaced(case: &PlaceCase, nodes: &[Node], streams: &[PlacedStream]) -> Option<Line> {
+    streams.iter().find_map(|stream| {
+        let node = stream.decided.node.filter(|node| !case.expect.has_labels(node.0, nodes))?;
+        Some(Line::Differs {
+            expected: case.expect.in_words(),
+            found: format!("{}: node {node}", stream.name),
+        })
+    })
 }
 
 fn has_failed(decided: &Decided) -> bool {

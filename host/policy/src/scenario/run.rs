@@ -170,7 +170,7 @@ fn place(policy: &Trial, case: &PlaceCase, nodes: &[Node]) -> Result<Outcome, Re
     if case.expect.is("any") && case.fallback.is_none() {
         fallbacks.remove(&Cause::NoAnswer);
     }
-    let mut lines = case.expect.compare(&taken, case.within);
+    let mut lines = case.expect.compare(&taken, case.within, nodes);
     if let Some(found) = refusal.filter(|_| !case.expect.is("refused") && !case.expect.is("any")) {
         lines.push(Line::Differs { expected: "no refusal".to_owned(), found });
     }

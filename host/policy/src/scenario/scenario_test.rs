@@ -194,7 +194,7 @@ fn mismatches_show_panics_refusals_and_reasons() {
         expect = "any"
     "#;
     let suite = Suite::parse(text).unwrap();
-    let probe = Loaded::new(include_bytes!("../../../../guest/prebuilt/probe.wasm")).unwrap();
+    let probe = Loaded::new(include_bytes!("../../../../guest/prebuilt/probe.wasm"), None).unwrap();
     let outcomes = suite.run(&probe.trial(&suite.config()).unwrap()).unwrap();
     for (case, message) in [(0, "cannot place /p2"), (3, "cannot route /p")] {
         let Some(Line::Differs { found, .. }) = outcomes[case].lines.last() else { panic!("{outcomes:?}") };
@@ -314,7 +314,7 @@ fn an_exported_context_parses_to_the_same_input() {
 
     let mut parsed = Context { group: Some(group), nodes: vec![node(1), node(2)], ..Context::default() };
     let case = Suite::parse(&exported).unwrap().place.remove(0);
-    case.state(Inputs { traffic: true, groups: true }, &BTreeMap::new(), &mut parsed);
+    case.state(Inputs { traffic: true, groups: true, ..Inputs::default() }, &BTreeMap::new(), &mut parsed);
     assert_eq!(parsed, context, "{exported}");
 }
 
@@ -332,4 +332,40 @@ fn rejects_invalid_inputs() {
         let error = Suite::parse(&text).unwrap_err().to_string();
         assert!(error.contains(expected), "{key}\n{error}");
     }
+}
+
+const REGIONS: &str = r#"
+nodes = [
+  { id = 1, labels = { region = "eu" } },
+  { id = 2, labels = { region = "us" }, assigned = 1 },
+  { id = 3, labels = { region = "eu" }, assigned = 2 },
+]
+[[place]]
+name = "in Europe"
+stream = "/eu/a"
+"#;
+
+#[test]
+fn a_case_can_expect_labels() {
+    for (expect, line) in [
+        ("{ region = 'eu' }", same("node 1")),
+        ("{ region = ['us', 'eu'] }", same("node 1")),
+        ("{ region = 'us' }", differs("a node with region=us", "node 1")),
+        ("{ region = 'eu', disk = 'ssd' }", differs("a node with disk=ssd, region=eu", "node 1")),
+    ] {
+        assert_eq!(outcomes(&format!("{REGIONS}expect = {expect}"))[0].lines, [line], "{expect}");
+    }
+}
+
+#[test]
+fn a_failover_to_a_node_without_the_expected_labels_fails() {
+    let suite = Suite::parse(&format!("{REGIONS}expect = {{ region = 'eu' }}")).unwrap();
+    let failed = |policy: &Trial| {
+        let outcomes = suite.run_outages(policy, false).unwrap();
+        Vec::from_iter(outcomes.into_iter().flat_map(|it| it.lines).filter(|line| !line.is_same()))
+    };
+    assert_eq!(failed(&builtin()), [differs("a node with region=eu", "/eu/a: node 2")]);
+
+    let config = Config::new("place = [{ prefix = '/eu/', require = { region = 'eu' } }]");
+    assert_eq!(failed(&Trial::load(crate::shipped::get("rules").unwrap(), &config).unwrap()), []);
 }

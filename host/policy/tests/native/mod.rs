@@ -1,14 +1,12 @@
 //! Compares the decisions of a component with those of its native build, on random inputs.
 
 use bytes::Bytes;
-use headwater_node_metadata::decision::{Config, Context, Settings, Trigger, Verdict};
-use headwater_node_metadata::testing::first_use;
+use headwater_node_metadata::decision::{Config, Context, Settings, Trigger};
 use headwater_node_metadata::{Candidate, Load, NodeId, Reported, StreamId, Subject};
 use headwater_node_policy::{
     Decision, Operation, Options, Ownership, Policies, RouteRequest, Trial, digest_of,
 };
-use headwater_policy_sdk as sdk;
-use headwater_policy_sdk::{Policy, v3};
+use headwater_policy_sdk::v3::{self as sdk, Policy};
 use highest_id::HighestId;
 use least_loaded::LeastLoaded;
 use least_ratio::LeastRatio;
@@ -123,18 +121,6 @@ fn sdk_candidates(candidates: &[Candidate]) -> Vec<sdk::Candidate> {
         .collect()
 }
 
-fn native_place<P: Policy>(subject: &Subject, candidates: &[Candidate]) -> Verdict {
-    let subject = sdk::Subject {
-        id: subject.id.0,
-        name: subject.name.to_string(),
-        content_type: subject.content_type.to_string(),
-        proposer: subject.proposer.0,
-        proposer_labels: sdk_labels(&subject.proposer_labels),
-    };
-    P::place(&subject, &sdk_candidates(candidates))
-        .map_or(Verdict::NoPreference("".into()), |node| Verdict::Node(NodeId(node), "".into()))
-}
-
 pub fn route_case(
     numbers: &mut Numbers,
 ) -> (NodeId, (Operation, sdk::Operation), (Ownership, sdk::Ownership)) {
@@ -163,22 +149,27 @@ pub fn route_case(
 }
 
 /// Checks that the component and the native policy agree on many random inputs.
-pub fn decide_alike<P: Policy>(component: &[u8]) {
+pub fn decide_alike<P: Policy>(component: &[u8], config: &str) {
+    place_alike::<P>(component, config);
+    route_alike::<P>(component, config);
+}
+
+fn route_alike<P: Policy>(component: &[u8], config: &str) {
+    let native = P::configure(config).expect("a valid configuration");
     let policies = Policies::new(Options::default()).expect("engines");
     let digest = digest_of(component);
     policies.prepare(digest, Bytes::copy_from_slice(component)).expect("compiles");
-    policies.activate(digest, &Settings::default()).expect("ready");
+    policies
+        .activate(digest, &Settings { config: Config::new(config), ..Settings::default() })
+        .expect("ready");
     let mut numbers = Numbers(1);
     for _ in 0..inputs() {
-        let (subject, candidates) = case(&mut numbers);
-        let native = native_place::<P>(&subject, &candidates);
-        assert_eq!(first_use(&policies, digest, &subject, &candidates), native, "{subject:?} {candidates:?}");
-
         let (here, operation, ownership) = route_case(&mut numbers);
-        let native = match P::route(here.0, operation.1, ownership.1) {
+        let native = match native.route(here.0, operation.1, ownership.1, &sdk::Request::default()) {
             sdk::Decision::ServeHere => Decision::Here,
             sdk::Decision::Redirect(node) => Decision::Redirect(NodeId(node)),
             sdk::Decision::Forward(node) => Decision::Forward(NodeId(node)),
+            other => panic!("{other:?} needs a request"),
         };
         let routed = policies.route(RouteRequest::new(here, operation.0, ownership.0, None), |_| true);
         assert_eq!(
@@ -188,27 +179,28 @@ pub fn decide_alike<P: Policy>(component: &[u8]) {
         );
     }
     let counts = policies.counters();
-    assert_eq!((counts.placements, counts.routes), (inputs(), inputs()));
+    assert_eq!(counts.routes, inputs());
     assert_eq!(counts.routing_instances, 1, "one thread needs one warm instance");
 }
 
 const RULES: &str = "place = [
     { prefix = '/billing/', require = { zone = ['a', 'b'] }, prefer = { rack = '1' } },
     { prefix = '/billing/eu/', nodes-per-tenant = 2 },
+    { prefix = '//', exclude = { rack = '2' }, choose = 'pack', max-appends = 100 },
 ]";
 
-/// A 0.3.0 component and its native build give the same choices and reasons.
-fn place_alike<P: v3::Policy>(component: &[u8], config: &str) {
+/// A component and its native build give the same choices and reasons.
+fn place_alike<P: Policy>(component: &[u8], config: &str) {
     let trial = Trial::load(component, &Config::new(config)).expect("loads");
     let native = P::configure(config).expect("a valid configuration");
     let triggers = [
-        (Trigger::FirstUse, v3::Trigger::FirstUse),
-        (Trigger::Failover, v3::Trigger::Failover),
-        (Trigger::Revival, v3::Trigger::Revival),
-        (Trigger::Drain, v3::Trigger::Drain),
-        (Trigger::Shutdown, v3::Trigger::Shutdown),
-        (Trigger::Rebalance, v3::Trigger::Rebalance),
-        (Trigger::Check, v3::Trigger::Check),
+        (Trigger::FirstUse, sdk::Trigger::FirstUse),
+        (Trigger::Failover, sdk::Trigger::Failover),
+        (Trigger::Revival, sdk::Trigger::Revival),
+        (Trigger::Drain, sdk::Trigger::Drain),
+        (Trigger::Shutdown, sdk::Trigger::Shutdown),
+        (Trigger::Rebalance, sdk::Trigger::Rebalance),
+        (Trigger::Check, sdk::Trigger::Check),
     ];
 
     let mut numbers = Numbers(3);
@@ -223,21 +215,24 @@ fn place_alike<P: v3::Policy>(component: &[u8], config: &str) {
             .decide(&subject, &candidates, previous.map(NodeId), trigger, &Context::default())
             .expect("runs");
         let choice = match (decided.fallback, decided.node) {
-            (Some(_), _) => v3::Choice::NoPreference,
-            (None, Some(node)) => v3::Choice::Node(node.0),
-            (None, None) => v3::Choice::Refuse,
+            (Some(_), _) => sdk::Choice::NoPreference,
+            (None, Some(node)) => sdk::Choice::Node(node.0),
+            (None, None) => sdk::Choice::Refuse,
         };
 
-        let subject = v3::Subject {
+        let subject = sdk::Subject {
+            id: subject.id.0,
             name: subject.name.to_string(),
+            content_type: subject.content_type.to_string(),
+            proposer: subject.proposer.0,
+            proposer_labels: sdk_labels(&subject.proposer_labels),
             previous,
             trigger: sdk_trigger,
-            ..Default::default()
         };
-        let verdict = v3::Verdict { choice, reason: decided.reason.to_string() };
+        let verdict = sdk::Verdict { choice, reason: decided.reason.to_string() };
         assert_eq!(
             verdict,
-            native.place_with(&subject, &sdk_candidates(&candidates), &v3::Context::default()),
+            native.place_with(&subject, &sdk_candidates(&candidates), &sdk::Context::default()),
             "{subject:?} {candidates:?}"
         );
     }
@@ -246,19 +241,19 @@ fn place_alike<P: v3::Policy>(component: &[u8], config: &str) {
 /// Compares a component with its native build. Add every new policy in the workspace here.
 pub fn decides_as_native(name: &str, component: &[u8]) {
     match name {
-        "least-ratio" => decide_alike::<LeastRatio>(component),
-        "least-loaded" => decide_alike::<LeastLoaded>(component),
-        "highest-id" => decide_alike::<HighestId>(component),
-        "rendezvous" => decide_alike::<Rendezvous>(component),
-        "reserved" => decide_alike::<Reserved>(component),
+        "least-ratio" => decide_alike::<LeastRatio>(component, ""),
+        "least-loaded" => decide_alike::<LeastLoaded>(component, ""),
+        "highest-id" => decide_alike::<HighestId>(component, ""),
+        "rendezvous" => decide_alike::<Rendezvous>(component, ""),
+        "reserved" => decide_alike::<Reserved>(component, ""),
         "probe" => {
-            place_alike::<probe::Probe>(component, "refuse /billing/eu\nalternate /billing\nabstain //")
+            decide_alike::<probe::Probe>(component, "refuse /billing/eu\nalternate /billing\nabstain //")
         }
-        "locality" => place_alike::<locality::Locality>(component, "max-imbalance = 20"),
-        "pack" => place_alike::<pack::Pack>(component, "max-appends = 100\nmax-streams = 20"),
-        "rules" => place_alike::<rules::Rules>(component, RULES),
-        "tenant-shuffle" => decide_alike::<TenantShuffle>(component),
-        "zone-affinity" => decide_alike::<ZoneAffinity>(component),
+        "locality" => decide_alike::<locality::Locality>(component, "max-imbalance = 20"),
+        "pack" => decide_alike::<pack::Pack>(component, "max-appends = 100\nmax-streams = 20"),
+        "rules" => decide_alike::<rules::Rules>(component, RULES),
+        "tenant-shuffle" => decide_alike::<TenantShuffle>(component, ""),
+        "zone-affinity" => decide_alike::<ZoneAffinity>(component, ""),
         other => panic!("the policy {other} is not compared with its native side"),
     }
 }

@@ -84,9 +84,10 @@ impl<'a> Cluster<'a> {
         let name = about.name.as_str().into();
         let version = about.version.as_str().into();
         let settings = Settings { can_refuse: self.placement.can_refuse(), ..Settings::default() };
+        let policy = sha256(component);
         for command in [
             Command::PutPolicy { name, version, needs: about.needs, component: component.to_vec().into() },
-            Command::ActivateConfigured { policy: sha256(component), settings, after: None },
+            Command::ActivateConfigured { policy, settings: settings.for_policy(policy), after: None },
             Command::SetAutoRebalance(rebalance),
         ] {
             self.propose(NodeId(0), command)?;

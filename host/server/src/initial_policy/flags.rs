@@ -27,7 +27,7 @@ pub struct PolicyFlags {
     #[arg(long, env = "HEADWATER_INITIAL_POLICY_CONFIG", value_name = "FILE", requires = "initial_policy")]
     pub(super) initial_policy_config: Option<PathBuf>,
     /// Whether the native rule decides or the stream is refused when the initial policy fails. The default is
-    /// `refuse`, or `fallback` for a policy on interface 0.2.0.
+    /// `refuse`, or `fallback` for the default policy and one on interface 0.2.0.
     #[arg(
         long,
         env = "HEADWATER_INITIAL_POLICY_ON_FAILURE",
@@ -126,7 +126,7 @@ impl PolicyFlags {
         Ok(Validated {
             put: Command::PutPolicy { name: name.into(), version, needs: description.needs, component },
             digest,
-            settings: Settings { config, on_failure, can_refuse: checked.configurable },
+            settings: Settings { config, on_failure, can_refuse: checked.configurable }.for_policy(digest),
         })
     }
 }

@@ -3,7 +3,7 @@
 use headwater_node_metadata::decision::Trigger;
 use headwater_node_metadata::version::V16;
 use headwater_node_metadata::{
-    Digest, Effective, Node, NodeId, Ownership, Position, Session, Stream, StreamEpoch, StreamId, View,
+    Effective, Node, NodeId, Ownership, Position, Session, Stream, StreamEpoch, StreamId, View,
 };
 
 /// The next thing to do.
@@ -86,8 +86,7 @@ pub fn has_to_be_placed(view: &View, effective: Effective, here: NodeId) -> bool
 
 /// Whether the policy only balances, so that any node with slots is a valid owner.
 fn has_default_policy(view: &View) -> bool {
-    let active = view.active_policy().policy;
-    !view.is_enforced() && (active == Digest::BUILTIN || active.is_default_policy())
+    !view.is_enforced() && view.active_policy().policy.decides_natively()
 }
 
 /// Whether a stream is released and not open again, and `here` would be a valid owner without the policy's choice.

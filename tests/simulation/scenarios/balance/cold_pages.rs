@@ -10,8 +10,8 @@ use headwater_node_metadata::{
 };
 
 const IDLE: u64 = 600;
-/// The cache holds four pages, so this is about five lookups.
-const MAX_PAGES: u64 = 16;
+/// The cache holds four pages, so this is about five lookups. A group's search of 256 names takes about 16.
+const MAX_PAGES: u64 = 20;
 
 /// The order of the names differs from that of the ids, as with random names.
 fn name(number: u64) -> String {

@@ -226,3 +226,21 @@ fn slow_clients_affect_neither_other_clients_nor_the_leader() {
         Ok(())
     });
 }
+
+#[test]
+fn the_http2_preface_may_arrive_in_two_parts() {
+    const SETTINGS: u8 = 4;
+    scenario(async |cluster| {
+        start_single_node(cluster).await?;
+        let mut socket = cluster.socket(1, CLIENT_PORT).await?;
+        socket.send("PRI * HTTP/2.0\r\n\r\n").await?;
+        sleep_ms(500).await;
+
+        // The rest of the preface, and an empty SETTINGS frame.
+        socket.send("SM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await?;
+        ensure!(socket.receives_within(Duration::from_secs(1)).await, "no response");
+        // The type of a frame follows its length.
+        ensure!(socket.unread().get(3) == Some(&SETTINGS), "{:?}", socket.unread());
+        Ok(())
+    });
+}

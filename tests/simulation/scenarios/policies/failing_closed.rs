@@ -53,3 +53,25 @@ fn only_the_default_policy_and_an_automatic_rollback_fall_back() {
         Ok(())
     });
 }
+
+#[test]
+fn the_default_policy_is_never_enforced() {
+    scenario(async |cluster| {
+        start(cluster, 1).await?;
+        for command in [
+            "deploy builtin",
+            "deploy builtin --on-failure refuse",
+            "activate least-ratio",
+            "activate least-ratio --on-failure refuse",
+            "rollback",
+        ] {
+            expect_on(cluster, 1, "policy deploy builtin:rendezvous", 0, &[]).await?;
+            assert_eq!(cluster.api(1).policies().await?["settings"]["enforced"], true);
+
+            expect_on(cluster, 1, &format!("policy {command}"), 0, &[]).await?;
+            assert_eq!(cluster.api(1).policies().await?["settings"]["enforced"], false, "{command}");
+            assert_eq!(failure_mode(cluster).await?, "fallback", "{command}");
+        }
+        Ok(())
+    });
+}

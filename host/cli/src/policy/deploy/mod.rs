@@ -147,7 +147,7 @@ fn build_and_test(
         headwater_node_policy::all_is_metered(&component)
             .with_context(|| format!("cannot load policy {}", source.path.display()))?;
     }
-    let policy = load(&source, &component, "")?;
+    let policy = load(env, &source, &component, "")?;
     check_rules(&source, &policy)?;
     let name = choose_name(name, stored(cluster, &digest), &policy.description().name)?;
     report.name = Some(name.clone());

@@ -1,22 +1,58 @@
-//! The placement rule. The comparison is in the SDK, because other policies use it too.
+//! Keeps the nodes even, by streams or groups per slot.
+//!
+//! Ratios are cross-multiplied as 128-bit integers, which avoids division, overflow and NaN.
 
-use headwater_policy_sdk::{Candidate, NodeId};
+use super::{Candidate, Context, NodeId, Subject, Trigger};
+use std::cmp::Ordering;
 
-/// Returns the candidate with the lowest `assigned / slots`. Ties go to the lowest id, and nodes without
-/// slots are skipped.
-pub fn least_ratio(candidates: &[Candidate]) -> Option<NodeId> {
-    headwater_policy_sdk::least_ratio(candidates)
+/// Chooses the node with the fewest streams per slot, or for a group that with the fewest groups, and gives the
+/// reason. Returns `None` if none of `nodes` has slots.
+pub fn choose(subject: &Subject, nodes: &[&Candidate], context: &Context) -> Option<(NodeId, String)> {
+    let able = || nodes.iter().copied().filter(|node| node.slots > 0);
+    if context.group.is_some() {
+        return Some((context.fewest_groups(able())?, "fewest groups per slot".into()));
+    }
+
+    // In a rebalance the owner wins a tie, because moving the stream would gain nothing.
+    let owner = subject.previous.filter(|_| subject.trigger == Trigger::Rebalance);
+    let best = able().min_by(|a, b| by_ratio(a, b))?;
+    let tied = able().find(|node| Some(node.id) == owner && compare_ratios(node, best).is_eq());
+    Some((tied.unwrap_or(best).id, "fewest streams per slot".into()))
+}
+
+/// Orders by `assigned / slots`, then by id. A node without slots comes last.
+pub fn by_ratio(a: &Candidate, b: &Candidate) -> Ordering {
+    (a.slots == 0).cmp(&(b.slots == 0)).then(compare_ratios(a, b)).then(a.id.cmp(&b.id))
+}
+
+fn compare_ratios(a: &Candidate, b: &Candidate) -> Ordering {
+    let left = u128::from(a.assigned) * u128::from(b.slots);
+    let right = u128::from(b.assigned) * u128::from(a.slots);
+    left.cmp(&right)
+}
+
+/// Returns the candidate with the fewest streams per slot. Nodes without slots are skipped.
+pub fn least_ratio<'a>(candidates: impl IntoIterator<Item = &'a Candidate>) -> Option<NodeId> {
+    let able = candidates.into_iter().filter(|candidate| candidate.slots > 0);
+    able.min_by(|a, b| by_ratio(a, b)).map(|candidate| candidate.id)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_policy_sdk::by_ratio;
     use proptest::prelude::*;
-    use std::cmp::Ordering;
 
     fn node(id: NodeId, slots: u32, assigned: u64) -> Candidate {
         Candidate { id, slots, assigned, labels: Vec::new(), load: None }
+    }
+
+    #[test]
+    fn nodes_without_slots_rank_last() {
+        let mut nodes = [node(1, 0, 0), node(2, 1, 9), node(3, 2, 9), node(4, 0, 5)];
+        assert_eq!(least_ratio(&nodes), Some(3));
+        assert_eq!(least_ratio(&nodes[..1]), None);
+        nodes.sort_by(by_ratio);
+        assert_eq!(nodes.map(|node| node.id), [3, 2, 1, 4]);
     }
 
     #[test]

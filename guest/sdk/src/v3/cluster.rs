@@ -1,4 +1,4 @@
-//! The types of `wit/policy.wit` in plain Rust. They are the same on every target.
+//! The nodes of a cluster, and the state of a stream in it.
 
 /// Stable id of a node, unique in its cluster.
 pub type NodeId = u64;
@@ -36,9 +36,9 @@ pub struct Candidate {
     pub slots: u32,
     /// Streams placed or open on the node.
     pub assigned: u64,
-    /// Empty without [`Description::with_labels`].
+    /// Empty without [`Description::with_labels`](super::Description::with_labels).
     pub labels: Vec<Label>,
-    /// `None` without [`Description::with_load`], and before the node's first report.
+    /// `None` without [`Description::with_load`](super::Description::with_load), and before the node's first report.
     pub load: Option<Load>,
 }
 
@@ -49,29 +49,7 @@ impl Candidate {
     }
 }
 
-/// A stream that needs an owner.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Subject {
-    /// The stream's id.
-    pub id: u64,
-    /// The percent-encoded URL path. New streams have canonical names.
-    pub name: String,
-    /// The stream's content type.
-    pub content_type: String,
-    /// The node that received the request. It need not be a candidate.
-    pub proposer: NodeId,
-    /// Empty without [`Description::with_labels`].
-    pub proposer_labels: Vec<Label>,
-}
-
-impl Subject {
-    /// Returns the value of one of the proposer's labels.
-    pub fn proposer_label(&self, key: &str) -> Option<&str> {
-        label(&self.proposer_labels, key)
-    }
-}
-
-fn label<'a>(labels: &'a [Label], key: &str) -> Option<&'a str> {
+pub(super) fn label<'a>(labels: &'a [Label], key: &str) -> Option<&'a str> {
     labels.iter().find(|label| label.key == key).map(|label| label.value.as_str())
 }
 
@@ -126,55 +104,6 @@ impl Ownership {
     }
 }
 
-/// Where a request goes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Decision {
-    /// Serve it on this node.
-    ServeHere,
-    /// Respond with 307 to a node's advertised address.
-    Redirect(NodeId),
-    /// Proxy it to a node.
-    Forward(NodeId),
-}
-
-/// A policy's name and the inputs it needs.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Description {
-    /// The policy's name: letters, digits, `-`, `_` and `.`.
-    pub name: String,
-    /// The policy's own version.
-    pub version: String,
-    /// What the policy does, in one sentence.
-    pub summary: String,
-    /// Whether `place` receives node labels. Labels make placement slower.
-    pub needs_labels: bool,
-    /// Whether `place` receives load reports.
-    pub needs_load: bool,
-}
-
-impl Description {
-    /// Describes a policy that needs only node ids, slots and stream counts.
-    pub fn new(name: &str, version: &str, summary: &str) -> Description {
-        Description {
-            name: name.to_owned(),
-            version: version.to_owned(),
-            summary: summary.to_owned(),
-            needs_labels: false,
-            needs_load: false,
-        }
-    }
-
-    /// Passes node labels to `place`.
-    pub fn with_labels(self) -> Description {
-        Description { needs_labels: true, ..self }
-    }
-
-    /// Passes load reports to `place`.
-    pub fn with_load(self) -> Description {
-        Description { needs_load: true, ..self }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -182,11 +111,9 @@ mod tests {
     #[test]
     fn labels_are_found_by_key() {
         let labels = vec![Label { key: "zone".to_owned(), value: "a".to_owned() }];
-        let candidate = Candidate { id: 1, slots: 1, assigned: 0, labels: labels.clone(), load: None };
+        let candidate = Candidate { id: 1, slots: 1, assigned: 0, labels, load: None };
         assert_eq!(candidate.label("zone"), Some("a"));
         assert_eq!(candidate.label("rack"), None);
-        let subject = Subject { proposer_labels: labels, ..Subject::default() };
-        assert_eq!(subject.proposer_label("zone"), Some("a"));
     }
 
     #[test]

@@ -6,7 +6,7 @@
 //! logarithm is computed with integer shifts and squares, so native code and components produce identical
 //! results.
 
-use crate::{Candidate, NodeId};
+use super::{Candidate, NodeId};
 use std::cmp::Ordering;
 
 /// Hashes a string. The result is stable across releases, because stored placements depend on it.
