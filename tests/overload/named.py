@@ -259,7 +259,7 @@ class AbandonedBatches(Load):
 
     clients = 500
     entries = 1_000
-    # What docs/design/requests.md gives for a running entry.
+    # Roughly what a batch reserves for a running entry.
     entry_memory = 5 << 10
 
     async def prepare(self, nodes: Nodes) -> None:

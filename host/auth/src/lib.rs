@@ -1,4 +1,4 @@
-//! Credentials of stream clients. See `docs/design/access.md`.
+//! Credentials of stream clients. See `docs/design/requests.md`.
 //!
 //! - `authenticator`: turns a credential into a [`Grant`], and tells when the grant ends
 //! - `token`, `app_token`, `jwt`, `signature`: the four kinds of credential

@@ -1,4 +1,4 @@
-//! Logs refused requests at a bounded rate. See `docs/design/access.md`.
+//! Logs refused requests at a bounded rate. See `docs/design/requests.md`.
 
 use crate::identity::Identity;
 use headwater_node_env::{LogBudget, LogLimit};

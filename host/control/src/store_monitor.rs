@@ -1,4 +1,4 @@
-//! Tests this node's access to its stores, so that the leader can compare the nodes. See `docs/design/health.md`.
+//! Tests this node's access to its stores, so that the leader can compare the nodes. See `docs/design/liveness.md`.
 //!
 //! Real writes differ in size, and an idle node has none, so they only start the tests. A healthy cluster makes none.
 

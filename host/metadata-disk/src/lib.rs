@@ -1,4 +1,4 @@
-//! Keeps the rows of a metadata state in a redb file. See `docs/design/metadata-storage.md`.
+//! Keeps the rows of a metadata state in a redb file. See `docs/design/metadata.md`.
 //!
 //! Each commit returns a read snapshot, which is the base of a state. All calls block.
 //!

@@ -1,4 +1,4 @@
-//! Close timers and close reasons. See `docs/design/closing.md`.
+//! Close timers and close reasons. See `docs/design/lifecycle.md`.
 
 use crate::digest::{EntryHash, Sums, hash};
 use crate::extension::extension;

@@ -1,4 +1,4 @@
-//! What an erasure has to look at, and when one is due. See `docs/design/erasure.md`.
+//! What an erasure has to look at, and when one is due. See `docs/design/lifecycle.md`.
 //!
 //! Only an object's index tells whether it holds deleted data. From cluster version 18, the state tracks the objects
 //! for which that may have changed, so that an erasure reads no others.

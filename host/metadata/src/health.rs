@@ -1,4 +1,4 @@
-//! Nodes that are set aside, and the lease bounds that allow a fast failover. See `docs/design/health.md`.
+//! Nodes that are set aside, and the lease bounds that allow a fast failover. See `docs/design/liveness.md`.
 
 use crate::digest::{EntryHash, Sums, hash};
 use crate::model::{NodeId, Session};

@@ -1,4 +1,4 @@
-//! Usage and quotas by prefix. See `docs/design/quotas.md`.
+//! Usage and quotas by prefix. See `docs/design/lifecycle.md`.
 //!
 //! A prefix is a canonical path without a trailing slash, so the root is empty. `/a` covers `/a` and `/a/b`, but
 //! not `/ab`.

@@ -1,4 +1,4 @@
-//! The database server that holds a session's WAL. See `docs/design/store-identity.md`.
+//! The database server that holds a session's WAL. See `docs/design/storage.md`.
 //!
 //! A server that has taken over from another may lack the end of a WAL, and nothing in the WAL shows that. So if a
 //! session is recovered from another server than it wrote to, its streams get a new offset lineage.

@@ -1,4 +1,4 @@
-//! Combines the flows of all nodes into the traffic of each stream. Pure. See `docs/design/traffic.md`.
+//! Combines the flows of all nodes into the traffic of each stream. Pure. See `docs/design/placement.md`.
 
 use crate::PerNode;
 use headwater_node_metadata::decision::{Rates, Traffic};

@@ -1,4 +1,4 @@
-//! Enforces the quotas on bytes and live readers on this node. See `docs/design/quotas.md`.
+//! Enforces the quotas on bytes and live readers on this node. See `docs/design/lifecycle.md`.
 //!
 //! An append reads and increments a counter of each prefix that limits it. A background task keeps those counters
 //! in step with the metadata.

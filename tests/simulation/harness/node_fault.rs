@@ -34,7 +34,7 @@ pub enum NodeFault {
 }
 
 impl NodeFault {
-    /// The time within which the other nodes serve every stream. See docs/failures.md.
+    /// The time within which the other nodes serve every stream. See docs/recovery.md.
     pub fn limit(self) -> Duration {
         Duration::from_secs(match self {
             NodeFault::NoStore => 10,

@@ -1,5 +1,5 @@
 //! Decides when this node erases deleted data: on request, and on a schedule while it is the leader. See
-//! `docs/design/erasure.md`.
+//! `docs/design/lifecycle.md`.
 //!
 //! An attempt depends only on the metadata and the store, so any node can repeat it.
 

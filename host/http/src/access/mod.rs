@@ -1,4 +1,4 @@
-//! Enforces `--auth required`. See `docs/design/access.md`.
+//! Enforces `--auth required`. See `docs/design/requests.md`.
 //!
 //! A decision depends only on the request and its credential, so a denial says nothing about a stream.
 

@@ -1,4 +1,4 @@
-//! Keeps close timers from running out while this node cannot check credentials. See `docs/design/closing.md`.
+//! Keeps close timers from running out while this node cannot check credentials. See `docs/design/lifecycle.md`.
 
 use crate::frontend::Frontend;
 use crate::shared::Shared;

@@ -1,4 +1,4 @@
-//! Reads with `tail`, `since` or `before`. See `docs/design/history.md`.
+//! Reads with `tail`, `since` or `before`. See `docs/design/requests.md`.
 
 use super::stream::{Failure, Handler};
 use crate::access::Credential;

@@ -1,4 +1,4 @@
-//! Keeps the large tables on a disk, with only their recent changes in memory. See `docs/design/metadata-storage.md`.
+//! Keeps the large tables on a disk, with only their recent changes in memory. See `docs/design/metadata.md`.
 //!
 //! This crate does no I/O itself. It reads a [`Base`], and hands [`Changes`] to a [`Sink`]. Neither affects any query
 //! or digest. Keys and values are part of the snapshot format from cluster version 18.

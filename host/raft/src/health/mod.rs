@@ -1,4 +1,4 @@
-//! Finds the nodes that cannot serve, from cluster version 17. See `docs/design/health.md`.
+//! Finds the nodes that cannot serve, from cluster version 17. See `docs/design/liveness.md`.
 //!
 //! Every node probes the others, and each probe and heartbeat carries a [`Report`] in both directions. A wrong
 //! conclusion moves streams or the leadership, but never affects safety.

@@ -1,4 +1,4 @@
-//! Incremental backups of a live cluster in another store. The contract is in `docs/design/backup.md`.
+//! Incremental backups of a live cluster in another store. The contract is in `docs/design/archive.md`.
 //!
 //! - `run`: the steps of one backup
 //! - `tails`: turns uncommitted WAL records into data objects

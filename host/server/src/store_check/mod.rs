@@ -1,5 +1,5 @@
 //! Keeps a node from serving on a copy of the store, or on an older state of it. A copy has the same cluster id,
-//! so bootstrapping cannot tell. The contract is in `docs/design/store-identity.md`.
+//! so bootstrapping cannot tell. The contract is in `docs/design/storage.md`.
 //!
 //! - `position`: before Raft starts, the archive must reach as far as this data directory has seen it
 //! - `peers`, `verdict`: before each registration, the peers must see what this node writes

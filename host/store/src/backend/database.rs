@@ -2,7 +2,7 @@
 //!
 //! A failover can replace the server with a replica that lacks its last commits. A write or a delete that was decided
 //! on one server's contents must not run on another's, so it goes through a [`Pinned`](crate::Pinned) store. See
-//! `docs/design/postgres.md`.
+//! `docs/design/storage.md`.
 
 use crate::backend::Backend;
 use crate::error::failure::{FailureKind, Reason};

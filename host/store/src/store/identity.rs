@@ -1,4 +1,4 @@
-//! Requests with which a node finds out whether it uses the right store. See `docs/design/store-identity.md`.
+//! Requests with which a node finds out whether it uses the right store. See `docs/design/storage.md`.
 
 use crate::error::failure::FailureKind;
 use crate::wal::folder;

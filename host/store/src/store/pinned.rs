@@ -1,7 +1,7 @@
 //! The handle that deletes and archive writes require.
 //!
 //! A failover can replace a database server with a replica that lacks its last commits, and that replica may still need
-//! what the old server could spare. See `docs/design/postgres.md`.
+//! what the old server could spare. See `docs/design/storage.md`.
 
 use crate::{Database, Server, Store, StoreError, Stores};
 use std::ops::Deref;

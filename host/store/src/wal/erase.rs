@@ -1,4 +1,4 @@
-//! Removes every trace of a running WAL's earlier records. See `docs/design/erasure.md`.
+//! Removes every trace of a running WAL's earlier records. See `docs/design/lifecycle.md`.
 //!
 //! Trimming alone leaves them in the anchor, in the active segment and in recycled segments.
 

@@ -1,4 +1,4 @@
-//! Closes the streams whose writers have gone silent. See `docs/design/closing.md`.
+//! Closes the streams whose writers have gone silent. See `docs/design/lifecycle.md`.
 //!
 //! An append only stores its time in the stream's `timer`. This module visits a stream when that timer could have run
 //! out, and closes it through the WAL. `outages` knows which time does not count, and `sweep` finds the streams that

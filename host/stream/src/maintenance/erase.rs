@@ -1,5 +1,5 @@
 //! A session's two parts in an erasure: it relocates the objects that hold deleted data, and deletes its own
-//! copies. The control loop orders them. See `docs/design/erasure.md`.
+//! copies. The control loop orders them. See `docs/design/lifecycle.md`.
 
 use super::Maintenance;
 use super::deleted;

@@ -1,4 +1,4 @@
-//! Reads that start a number of messages before an end, or at a time. See `docs/design/history.md`.
+//! Reads that start a number of messages before an end, or at a time. See `docs/design/requests.md`.
 
 use super::MAX_RETRIES;
 use crate::Streams;

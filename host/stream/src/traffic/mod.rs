@@ -1,4 +1,4 @@
-//! This node's part of the traffic statistics. See `docs/design/traffic.md`.
+//! This node's part of the traffic statistics. See `docs/design/placement.md`.
 
 mod flow;
 mod table;

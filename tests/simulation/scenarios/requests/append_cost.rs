@@ -1,4 +1,4 @@
-//! What an append costs, from the socket to the acknowledgement. See `docs/design/requests.md`.
+//! What an append costs, from the socket to the acknowledgement.
 
 use crate::harness::cost::{self, Cost};
 use crate::harness::{BINARY, CLIENT_PORT, Cluster, Wal};

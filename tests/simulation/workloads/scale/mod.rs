@@ -30,7 +30,7 @@ const ZONES: [char; 3] = ['a', 'b', 'c'];
 const WAL_STORE: &str = "s3://wal";
 const ZONE_LATENCY: Duration = Duration::from_millis(1);
 const FLUSH_LATENCY: Duration = Duration::from_millis(1);
-/// The time within which the streams of a process that has exited are served. See docs/failures.md.
+/// The time within which the streams of a process that has exited are served. See docs/recovery.md.
 const EXIT_FAILOVER: Duration = Duration::from_secs(1);
 /// A node probes its peers in turn, so each node beyond three delays the probe of a link by this much.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
