@@ -117,6 +117,8 @@ async fn follow_three_nodes() -> Result<Reader> {
     reader.follow(&mask(page, &["/a      1"])?).await?;
     // The next pages kill this node by its pid file.
     reader.enter("start 2", "node 2 is already running").await?;
+    reader.follow(split(THREE_NODES, "## Keep the settings in git")?.1).await?;
+    reader.enter("headwater quota list", ".../tenants/...").await?;
     Ok(reader)
 }
 

@@ -142,7 +142,7 @@ pub struct AdminFlags {
     /// required generates the file `admin-token` in its data directory.
     #[arg(long, env = "HEADWATER_ADMIN_TOKEN_FILE", hide_env_values = true, value_name = "FILE")]
     pub admin_token_file: Option<PathBuf>,
-    /// File containing a bearer token for GET requests to the admin API. Defaults to the token in
+    /// File containing a bearer token for GET requests and dry runs on the admin API. Defaults to the token in
     /// HEADWATER_ADMIN_READ_TOKEN. Requires an admin token.
     #[arg(long, env = "HEADWATER_ADMIN_READ_TOKEN_FILE", hide_env_values = true, value_name = "FILE")]
     pub admin_read_token_file: Option<PathBuf>,
