@@ -13,6 +13,7 @@ use crate::offset::{self, Lineage};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use headwater_node_metadata::{CloseReason, Position};
+use std::borrow::Cow;
 use std::fmt::Write;
 use std::sync::Arc;
 
@@ -113,19 +114,20 @@ impl Encoder {
     }
 
     /// Prepends the buffered bytes to the piece, and buffers an incomplete character at its end.
-    fn whole(&mut self, piece: &[u8], flush: bool) -> (String, u64) {
-        let joined;
-        let bytes = match self.cut.is_empty() {
-            true => piece,
-            false => {
-                joined = [&self.cut, piece].concat();
-                &joined
-            }
-        };
-        let whole = if flush { bytes.len() } else { whole_characters(bytes) };
-        let text = String::from_utf8_lossy(&bytes[..whole]).into_owned();
-        self.cut = bytes[whole..].to_vec();
-        (text, whole as u64)
+    fn whole<'a>(&mut self, piece: &'a [u8], flush: bool) -> (Cow<'a, str>, u64) {
+        // Much faster than the lossy conversion.
+        if self.cut.is_empty()
+            && let Ok(text) = str::from_utf8(piece)
+        {
+            return (text.into(), piece.len() as u64);
+        }
+
+        let mut bytes = [&self.cut, piece].concat();
+        let whole = if flush { bytes.len() } else { whole_characters(&bytes) };
+        self.cut = bytes.split_off(whole);
+        let text = String::from_utf8(bytes)
+            .unwrap_or_else(|invalid| String::from_utf8_lossy(invalid.as_bytes()).into_owned());
+        (text.into(), whole as u64)
     }
 
     fn text(&mut self, piece: &[u8], flush: bool, out: &mut String) {
@@ -133,7 +135,7 @@ impl Encoder {
         if stored == 0 {
             return;
         }
-        let rest = if self.returned { text.strip_prefix('\n').unwrap_or(&text) } else { &text };
+        let rest = if self.returned { text.strip_prefix('\n').unwrap_or(&text) } else { &*text };
         self.returned = text.ends_with('\r');
         self.sent.0 += stored;
         if !rest.is_empty() {
@@ -219,7 +221,8 @@ impl Encoder {
 
     /// Encodes a piece without the final `control` event.
     pub fn data(&mut self, piece: &[u8], closed: bool, cursor: u64) -> String {
-        let mut out = String::with_capacity(piece.len() + FRAMING_SIZE);
+        // Each line gains a prefix.
+        let mut out = String::with_capacity(piece.len() + piece.len() / 8 + FRAMING_SIZE);
         match self.encoding {
             Encoding::Binary => self.binary(piece, &mut out),
             Encoding::Text => self.text(piece, closed, &mut out),
