@@ -2,6 +2,7 @@
 
 use super::memory::LOW_MEMORY;
 use super::shares::Shares;
+use crate::compression::Link;
 use crate::conn::metered::SocketState;
 use headwater_node_env::Env;
 use parking_lot::Mutex;
@@ -88,6 +89,7 @@ pub(crate) struct ClientConnection {
     /// The HTTP/1 input that no request has taken. Counted only with a memory limit.
     pub unparsed: AtomicUsize,
     pub socket: SocketState,
+    pub link: Link,
 }
 
 impl ClientConnection {
@@ -101,6 +103,7 @@ impl ClientConnection {
             requests: AtomicUsize::new(0),
             unparsed: AtomicUsize::new(0),
             socket: SocketState::new(env),
+            link: Link::default(),
         }
     }
 }

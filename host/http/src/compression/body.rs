@@ -1,6 +1,7 @@
 //! Compresses a response body as the client reads it.
 
 use super::encoder::Encoder;
+use super::link::Link;
 use crate::body::{Body, BoxError};
 use bytes::Bytes;
 use headwater_node_env::Env;
@@ -11,6 +12,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Input per call of the encoder.
 const BATCH_BYTES: usize = 128 << 10;
+/// Up to this much is compressed in place, because a change of threads would cost about as much.
+const IN_PLACE_BYTES: usize = 32 << 10;
 
 /// An encoder with its share of memory and CPU.
 pub(crate) struct Compressor {
@@ -18,6 +21,8 @@ pub(crate) struct Compressor {
     pub _memory: OwnedSemaphorePermit,
     pub threads: Arc<Semaphore>,
     pub env: Env,
+    /// Set if the response is measured.
+    pub link: Option<Link>,
 }
 
 impl Compressor {
@@ -29,6 +34,24 @@ impl Compressor {
     }
 
     async fn encode(mut self, input: Vec<u8>, is_last: bool) -> Result<(Vec<u8>, Compressor), BoxError> {
+        if self.link.as_ref().is_some_and(Link::is_fast)
+            && let Some(output) = self.encoder.store(&input, is_last)
+        {
+            return Ok((output, self));
+        }
+        if input.len() <= IN_PLACE_BYTES {
+            return Ok((self.encoder.encode(&input, is_last)?, self));
+        }
+
+        // Spawned, so that a body that is no longer polled cannot hold a thread permit.
+        tokio::spawn(self.encode_on_thread(input, is_last)).await?
+    }
+
+    async fn encode_on_thread(
+        mut self,
+        input: Vec<u8>,
+        is_last: bool,
+    ) -> Result<(Vec<u8>, Compressor), BoxError> {
         let env = self.env.clone();
         let _thread = self.threads.clone().acquire_owned().await?;
         env.blocking(move || Ok((self.encoder.encode(&input, is_last)?, self))).await
@@ -42,8 +65,9 @@ async fn next_frame(mut state: State) -> Result<Option<(Frame<Bytes>, State)>, B
     while let Some((compressor, mut source)) = state {
         let input = source.next_batch().await?;
         let is_last = input.len() < BATCH_BYTES;
-        // Spawned, so that a body that is no longer polled cannot hold a thread permit.
-        let (output, compressor) = tokio::spawn(compressor.encode(input, is_last)).await??;
+        let (mut output, compressor) = compressor.encode(input, is_last).await?;
+        // Connections count the length of what they queue.
+        output.shrink_to_fit();
         state = (!is_last).then_some((compressor, source));
         if !output.is_empty() {
             return Ok(Some((Frame::data(output.into()), state)));

@@ -76,7 +76,7 @@ impl Frontend {
             }
             count(&self.shared.counters.requests);
             if head.method == Method::GET {
-                self.keep_length_if_closing(&mut head);
+                self.prepare_compression(&mut head);
             }
         }
 
@@ -265,10 +265,15 @@ impl Frontend {
     }
 
     /// Turns off compression, here and on the owner, for the last read of an HTTP/1 connection. See [`chunked`].
-    fn keep_length_if_closing(&self, head: &mut request::Parts) {
+    /// Otherwise tells the handler how fast the connection has been.
+    fn prepare_compression(&self, head: &mut request::Parts) {
         let is_last = self.is_last_read(head) || (head.version < Version::HTTP_2 && self.is_crowding());
         if is_last || chunked::needs_length(head.version, &head.headers) {
             head.headers.remove(header::ACCEPT_ENCODING);
+        } else if let Some(connection) = &self.connection
+            && head.headers.contains_key(header::ACCEPT_ENCODING)
+        {
+            head.extensions.insert(connection.link.clone());
         }
     }
 

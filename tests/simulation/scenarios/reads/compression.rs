@@ -65,3 +65,40 @@ fn binary_small_live_and_head_responses_are_not_compressed() {
         Ok(())
     });
 }
+
+#[test]
+fn long_responses_are_not_compressed_on_a_connection_that_has_proved_fast() {
+    scenario(async |cluster| {
+        cluster.bootstrap(1).await;
+        let client = cluster.client();
+        let part: String = (0..100_000_u32).map(|n| format!("{}\n", n.wrapping_mul(2_654_435_761))).collect();
+        client.put(url(1, "/a")).header("content-type", "text/plain").send().await?.expect(201)?;
+        for _ in 0..12 {
+            let append = client.post(url(1, "/a")).header("content-type", "text/plain");
+            append.body(part.clone()).send().await?.expect(204)?;
+        }
+
+        let mut sockets = [cluster.socket(1, CLIENT_PORT).await?, cluster.socket(1, CLIENT_PORT).await?];
+        for (connection, header, expected) in [
+            (0, "", Some("gzip")),
+            (0, "", None),
+            (0, "x-forwarded-for: 192.0.2.1\r\n", Some("gzip")),
+            (1, "", Some("gzip")),
+        ] {
+            let socket = &mut sockets[connection];
+            socket
+                .send(format!("GET /a HTTP/1.1\r\nhost: n1\r\naccept-encoding: gzip\r\n{header}\r\n"))
+                .await?;
+            let head = socket.head().await?;
+            ensure!(head.header("content-encoding") == expected, "connection {connection}: {head:?}");
+
+            let body = socket.body(&head).await?;
+            let text = match expected {
+                Some(_) => std::io::read_to_string(flate2::read::GzDecoder::new(&body[..]))?,
+                None => std::io::read_to_string(&body[..])?,
+            };
+            ensure!(text == part.repeat(12));
+        }
+        Ok(())
+    });
+}
