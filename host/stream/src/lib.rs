@@ -104,6 +104,7 @@ struct Inner {
     cache: BlockCache,
     checkpoints: CheckpointReader,
     losses: Arc<Losses>,
+    bookmarks: Arc<read::pages::Bookmarks>,
     wal: Wal,
     keys: Keys,
     session: Session,
@@ -166,6 +167,7 @@ impl Streams {
 
         let inner = Arc::new(Inner {
             losses: Arc::new(Losses::new(log.clone(), &stores.main, counters.clone())),
+            bookmarks: read::pages::Bookmarks::new(env.clone()),
             ledger: quota::Ledger::new(log.clone()),
             closer: closing::Closer::new(env.clock.monotonic(), log.view().index()),
             log,

@@ -10,6 +10,7 @@ pub(crate) mod freshness;
 pub(crate) mod history;
 mod lazy;
 mod objects;
+pub(crate) mod pages;
 mod since;
 
 use crate::Inner;
@@ -325,7 +326,7 @@ impl Inner {
         let Some(next) = pieces.last().map(|piece| piece.to) else {
             return Ok((position, stream::empty().boxed()));
         };
-        Ok((next, self.bytes_in(stream.id, pieces).await?))
+        Ok((next, self.page_in(stream.id, pieces, end.min(stream.end)).await?))
     }
 }
 

@@ -114,3 +114,59 @@ async fn tail_is_read_in_smaller_chunks_without_spare_memory() {
     let _memory = take_spare_memory(&p);
     assert_eq!(largest_chunk().await, Some(64 << 10));
 }
+
+/// Commits each letter to its own object, which then takes 100 ms to read.
+async fn cold_letters(letters: &str) -> (Arc<Cluster>, Process, StreamId, Vec<ObjectKey>) {
+    let (cluster, p, id) = start().await;
+    let objects = commit_letters(&cluster, &p, id, letters).await;
+    p.crash.slow.store(100, Ordering::SeqCst);
+    (cluster, p, id, objects)
+}
+
+async fn page(p: &Process, id: StreamId, at: u64) -> Result<String, StreamError> {
+    bytes_of(p.streams.read(id, ReadFrom::At(Position(at)), 1).await?).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn pages_share_their_read_ahead_from_the_second_on() {
+    let letters = "abcdefghijklmno";
+    let (cluster, p, id, _) = cold_letters(letters).await;
+    let misses = || p.streams.inner.cache.counters().misses;
+    let clock = cluster.env().clock;
+    let started = clock.monotonic();
+    let mut read = page(&p, id, 0).await.unwrap();
+    assert_eq!(misses(), 1, "a single page fetches nothing else");
+
+    for at in 1..14 {
+        read += &page(&p, id, at).await.unwrap();
+    }
+    assert_eq!(read, letters[..14]);
+    assert!(clock.monotonic() - started < Duration::from_millis(250));
+    assert_eq!(misses(), 15);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_that_leaves_frees_its_read_ahead() {
+    let (_cluster, p, id, _) = cold_letters("abcdef").await;
+    let memory = p.streams.inner.cache.memory();
+    let quarter = headwater_node_store::MemoryBudget::default().reads() / 8;
+    for at in 0..2 {
+        page(&p, id, at).await.unwrap();
+    }
+    assert!(memory.try_reserve(quarter, 0).is_none(), "the read-ahead counts as read memory");
+
+    pause(Duration::from_secs(6)).await;
+    assert!(memory.try_reserve(quarter, 0).is_some());
+    assert_eq!(page(&p, id, 2).await.unwrap(), "c");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_object_fails_only_its_own_page() {
+    let (cluster, p, id, objects) = cold_letters("abcdef").await;
+    cluster.lose(&layout::data(objects[3])).await;
+    for (at, letter) in [(0, "a"), (1, "b"), (2, "c")] {
+        assert_eq!(page(&p, id, at).await.unwrap(), letter);
+    }
+    assert_eq!(page(&p, id, 3).await, Err(StreamError::Damaged { at: Position(3) }));
+    assert_eq!(page(&p, id, 4).await.unwrap(), "e");
+}
