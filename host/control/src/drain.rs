@@ -1,7 +1,7 @@
 //! Transfers the open streams of a draining or stopping node, and tracks those that the policy refuses.
 
 use crate::evaluate::Topology;
-use crate::plan::MAX_CONCURRENT_TRANSFERS;
+use crate::plan::MAX_DRAIN_TRANSFERS;
 use crate::{Controller, movement, planner};
 use headwater_node_metadata::{NodeId, Session, StreamId, View};
 use headwater_node_policy::Purpose;
@@ -83,7 +83,7 @@ pub(crate) async fn round(controller: &Arc<Controller>, node: NodeId) -> bool {
     let view = controller.metadata.view();
     let refusals = &controller.movement.refusals;
     let clock = &controller.env.clock;
-    let capacity = MAX_CONCURRENT_TRANSFERS.saturating_sub(view.leaving(node).count());
+    let capacity = MAX_DRAIN_TRANSFERS.saturating_sub(view.leaving(node).count());
     let mut streams = Vec::new();
     refusals.send_modify(|refusals| streams = refusals.next_round(&view, node, clock.monotonic()));
     let planning = controller.evaluate_concurrently(Purpose::Live, &view, move |view, placement| {

@@ -75,8 +75,13 @@ async fn run_session(controller: Arc<Controller>, streams: Streams, me: Session)
         tokio::select! {
             biased;
             Some(done) = executor.tasks.join_next() => {
-                if let Ok((action, done)) = done {
-                    executor.finished(action, done);
+                // Transfers that share a commit end together, and need only one new plan.
+                let mut next = Some(done);
+                while let Some(done) = next {
+                    if let Ok((action, done)) = done {
+                        executor.finished(action, done);
+                    }
+                    next = executor.tasks.try_join_next();
                 }
             }
             changed = views.changed() => {

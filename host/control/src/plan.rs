@@ -10,6 +10,8 @@ use std::time::Duration;
 
 /// Maximum concurrent transfers per node.
 pub(crate) const MAX_CONCURRENT_TRANSFERS: usize = 64;
+/// The same for a node that gives all its streams away. They share commits, and its shutdown has a time limit.
+pub(crate) const MAX_DRAIN_TRANSFERS: usize = 512;
 /// Eviction periods after which a restarted node loses its claim on its streams.
 const CLAIM_PERIODS: u32 = 3;
 
@@ -58,7 +60,9 @@ pub fn plan(facts: &Facts<'_>) -> Vec<Action> {
             actions.push(Action::Recover(ended.session));
         }
     }
-    actions.extend(outgoing_transfers(facts).take(MAX_CONCURRENT_TRANSFERS));
+    let limit =
+        if facts.view.gives_away(facts.me.node) { MAX_DRAIN_TRANSFERS } else { MAX_CONCURRENT_TRANSFERS };
+    actions.extend(outgoing_transfers(facts).take(limit));
     actions.extend(drain_actions(facts));
     actions.extend(facts.arrived.iter().take(MAX_CONCURRENT_TRANSFERS).map(|id| Action::PreOpen(*id)));
     actions
@@ -113,8 +117,7 @@ fn drain_actions(facts: &Facts<'_>) -> Vec<Action> {
         return Vec::new();
     }
     let staying = |id: StreamId| view.stream(id).is_some_and(|it| it.transfer.is_none());
-    let has_capacity =
-        view.leaving(me.node).take(MAX_CONCURRENT_TRANSFERS).count() < MAX_CONCURRENT_TRANSFERS;
+    let has_capacity = view.leaving(me.node).take(MAX_DRAIN_TRANSFERS).count() < MAX_DRAIN_TRANSFERS;
     let empty = (has_capacity && view.open_in(me).any(staying)).then_some(Action::Empty);
     empty
         .into_iter()

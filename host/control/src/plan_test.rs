@@ -136,6 +136,19 @@ fn drain_proceeds_while_candidates_exist() {
 }
 
 #[test]
+fn a_draining_node_hands_over_more_streams_at_once() {
+    let mut cluster = three();
+    let n1 = session(1, 10);
+    for number in 0..=MAX_DRAIN_TRANSFERS {
+        let stream = cluster.open_stream(n1, &format!("/{number}"));
+        cluster.propose(n1, Command::Transfer { stream, epoch: StreamEpoch(1), target: NodeId(2) });
+    }
+    assert_eq!(plan_for(&cluster, n1, &lock(1), Duration::ZERO).len(), MAX_CONCURRENT_TRANSFERS);
+    cluster.propose(n1, drain(1));
+    assert_eq!(plan_for(&cluster, n1, &lock(1), Duration::ZERO).len(), MAX_DRAIN_TRANSFERS);
+}
+
+#[test]
 fn transfer_to_a_non_candidate_is_cancelled() {
     let mut cluster = three();
     let n1 = session(1, 10);
