@@ -47,6 +47,16 @@ fn broken_requests_and_rival_runs_store_nothing_twice() {
 }
 
 #[test]
+fn more_small_streams_than_large_ones_are_copied_at_a_time() {
+    check("parallel.js", 1);
+}
+
+#[test]
+fn the_last_append_closes_the_copy() {
+    check("closing.js", 1);
+}
+
+#[test]
 fn each_token_reaches_only_its_side() {
     check("tokens.js", 1);
 }

@@ -13,6 +13,8 @@ test_releases!(
 
 /// Up to release 0.1.7, their defaults let anyone in, or let a policy fail open.
 const WITHOUT_DEFAULT: [&str; 3] = ["--auth <", "--cors-origin <", "--initial-policy-on-failure <"];
+/// Its default now depends on the size of the streams.
+const VARYING_DEFAULT: &str = "--parallel <";
 
 #[derive(Deserialize)]
 struct Subcommand {
@@ -69,7 +71,9 @@ async fn released_arguments_are_still_offered(release: Release) -> Result<()> {
         let help = String::from_utf8(output.stdout)?;
         let current = arguments(&help);
         for (syntax, mut annotations) in released.arguments {
-            if WITHOUT_DEFAULT.iter().any(|flag| syntax.starts_with(flag)) {
+            if WITHOUT_DEFAULT.iter().any(|flag| syntax.starts_with(flag))
+                || syntax.starts_with(VARYING_DEFAULT)
+            {
                 annotations.remove("default");
             }
             let found = current.iter().any(|(current, description)| {

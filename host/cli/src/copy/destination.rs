@@ -46,10 +46,10 @@ impl Destination {
         }
     }
 
-    /// Makes the stream continue with `records`.
-    pub(crate) async fn write(&mut self, run: &Run, mut records: Bytes) -> Result<()> {
+    /// Makes the stream continue with `records`. With `closes`, an append of the last one also closes it.
+    pub(crate) async fn write(&mut self, run: &Run, mut records: Bytes, closes: bool) -> Result<()> {
         while !records.is_empty() {
-            let length = self.write_some(run, &records).await?;
+            let length = self.write_some(run, &records, closes).await?;
             self.position += self.format.count(&records[..length]);
             records.advance(length);
         }
@@ -57,7 +57,7 @@ impl Destination {
     }
 
     /// Matches or appends the first of `records`, and returns their length.
-    async fn write_some(&mut self, run: &Run, records: &Bytes) -> Result<usize> {
+    async fn write_some(&mut self, run: &Run, records: &Bytes, closes: bool) -> Result<usize> {
         let mut retry = Retry::new(&run.env);
         let mut limit = self.batch_bytes;
         loop {
@@ -69,7 +69,7 @@ impl Destination {
             ensure!(!self.is_closed(), "the destination is closed, but the source has more data; {REMEDY}");
 
             let batch = records.slice(..self.format.fit(records, limit));
-            let Err(error) = self.append(&batch).await else {
+            let Err(error) = self.append(&batch, closes && batch.len() == records.len()).await else {
                 run.progress.copied_bytes.update(|count| count + batch.len() as u64);
                 return Ok(batch.len());
             };
@@ -97,12 +97,12 @@ impl Destination {
         }
     }
 
-    async fn append(&mut self, batch: &Bytes) -> Result<(), Error> {
+    async fn append(&mut self, batch: &Bytes, closes: bool) -> Result<(), Error> {
         // Every server has `Stream-Seq`, so runs exclude each other by sending the position at which they start.
         // The `!` sorts before anything that an application sends later. The offset also excludes other writers,
         // on servers that support it.
         let seq = format!("!{:020}", self.position);
-        let options = AppendOptions::default().seq(seq).expected_offset(self.reader.offset());
+        let options = AppendOptions::default().seq(seq).expected_offset(self.reader.offset()).close(closes);
         let offset = self.stream.append_with(self.format.body(batch), options).await?;
         self.reader.skip_to(offset);
         Ok(())

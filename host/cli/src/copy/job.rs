@@ -2,7 +2,9 @@
 
 use super::Run;
 use super::destination::head_or_create;
+use super::format::Format;
 use super::progress::State;
+use super::reader::Reader;
 use super::settings::{Settings, is_headwater, may_have_expired};
 use super::side::{Failure, Side};
 use super::transfer::Transfer;
@@ -11,6 +13,7 @@ use anyhow::{Result, bail, ensure};
 use headwater_client::Expiry;
 use headwater_node_metadata::has_dot_segment;
 use std::time::Duration;
+use tokio::sync::SemaphorePermit;
 
 pub(crate) struct Job {
     pub source_path: String,
@@ -93,11 +96,13 @@ impl Job {
     }
 
     async fn copy(&mut self, run: &Run, is_check: bool) -> Result<State> {
+        // Waiting any later could let a new copy expire, or leave a response half read.
+        let mut slot = Some(run.slots.acquire().await?);
         let started = run.env.clock.monotonic();
         let checks_end = is_check || self.transfer.is_none();
         let mut transfer = match self.transfer.take() {
             Some(transfer) if !is_check => transfer,
-            previous => self.open(run, previous).await?,
+            previous => self.open(run, previous, &mut slot).await?,
         };
         let state = transfer.copy(run, checks_end).await?;
         if let Some(reason) = &transfer.dropped_reason {
@@ -108,12 +113,26 @@ impl Job {
         Ok(state)
     }
 
-    async fn open(&mut self, run: &Run, previous: Option<Box<Transfer>>) -> Result<Box<Transfer>> {
+    async fn open(
+        &mut self,
+        run: &Run,
+        previous: Option<Box<Transfer>>,
+        slot: &mut Option<SemaphorePermit<'_>>,
+    ) -> Result<Box<Transfer>> {
         // Cluster version 14 stores such names. The destination would resolve them, perhaps to outside TO.
         ensure!(!has_dot_segment(&self.destination_path), "its name has a `.` or `..` segment");
         let from = run.source.stream_at(self.source_path.clone());
         let source = Side::Source.head(&from).await?;
         self.has_found_source = true;
+
+        let mut reader = Reader::new(Side::Source, from, Format::of(&source.content_type));
+        if previous.is_none() {
+            reader.prefetch(run).await?;
+        }
+        if reader.is_small() {
+            *slot = None;
+        }
+
         let to =
             run.destination.stream_at(self.destination_path.clone()).with_content_type(&source.content_type);
         let settings = Settings { copy: head_or_create(&to, &source).await?, source };
@@ -128,7 +147,7 @@ impl Job {
         {
             self.warn("keeps data that was trimmed from its source".to_owned());
         }
-        Ok(resumed.unwrap_or_else(|| Box::new(Transfer::new(from, to, &settings))))
+        Ok(resumed.unwrap_or_else(|| Box::new(Transfer::new(reader, to, &settings))))
     }
 
     fn apply_spelling(&mut self, Settings { source, copy }: &Settings) -> Result<()> {

@@ -33,12 +33,18 @@ use schedule::{Round, Schedule};
 use selection::Selection;
 use side::Side;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 /// Following polls the streams, because live reads would take a connection for each.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 const FOLLOW_RETRY_TIMEOUT: Duration = Duration::from_secs(600);
+/// By default, this many streams read from the source or hold a large batch at a time.
+const SLOTS: u16 = 16;
+/// A small stream mostly waits for the destination's store, so many more of them share its writes. A proxy needs
+/// two connections for each, and nginx allows 512 by default.
+const STREAMS: u16 = 192;
 
 /// What the streams of one command share.
 struct Run {
@@ -48,11 +54,16 @@ struct Run {
     retry_timeout: Duration,
     /// Whether a source that was never found counts as gone, instead of as a mistyped name.
     skips_missing: bool,
+    /// Bounds the memory and the load on the source. A small stream returns its slot once it has been read.
+    slots: Semaphore,
     progress: Progress,
 }
 
 /// Runs the command.
 pub(crate) async fn run(args: CopyArgs, env: Env) -> Result<Exit> {
+    // Each stream needs a connection to both sides, and macOS allows 256 files by default.
+    headwater_node_env::open_files();
+
     let selection = Selection::new(&args, &env)?;
     let retry_timeout = if args.follow { FOLLOW_RETRY_TIMEOUT } else { RETRY_TIMEOUT };
     let run = Run {
@@ -61,6 +72,7 @@ pub(crate) async fn run(args: CopyArgs, env: Env) -> Result<Exit> {
         env,
         retry_timeout,
         skips_missing: args.skip_missing || selection.can_grow(),
+        slots: Semaphore::new(args.parallel.unwrap_or(SLOTS).into()),
         progress: Progress::default(),
     };
 

@@ -11,6 +11,8 @@ use headwater_client::{CloseReason, ErrorKind, START, Stream};
 
 /// The usual size of a batch. A JSON message is never split, so it can make one larger.
 pub(crate) const BATCH_BYTES: usize = 2 << 20;
+/// The most that a stream may hold without a slot.
+const SMALL_BYTES: usize = 256 << 10;
 
 pub(crate) struct Reader {
     side: Side,
@@ -20,6 +22,8 @@ pub(crate) struct Reader {
     offset: String,
     response: Option<(Download, Decoder)>,
     replay: Replay,
+    /// The result of `prefetch`, until `next` returns it.
+    prefetched: Option<Bytes>,
     is_caught_up: bool,
     is_closed: bool,
     close_reason: Option<CloseReason>,
@@ -36,14 +40,30 @@ impl Reader {
             offset,
             response: None,
             replay,
+            prefetched: None,
             is_caught_up: false,
             is_closed: false,
             close_reason: None,
         }
     }
 
-    /// Returns the next records. There are none only if a request made during this call found none.
+    /// Reads the next records early.
+    pub(crate) async fn prefetch(&mut self, run: &Run) -> Result<()> {
+        self.prefetched = Some(self.next(run).await?);
+        Ok(())
+    }
+
+    /// Whether the prefetched records are few, and reach the end of the stream.
+    pub(crate) fn is_small(&self) -> bool {
+        self.is_caught_up && self.prefetched.as_ref().is_some_and(|records| records.len() <= SMALL_BYTES)
+    }
+
+    /// Returns the next records. There are none only if a request made by this call or its prefetch found none.
     pub(crate) async fn next(&mut self, run: &Run) -> Result<Bytes> {
+        if let Some(records) = self.prefetched.take() {
+            return Ok(records);
+        }
+
         let side = self.side;
         let mut records = Vec::new();
         let mut retry = Retry::new(&run.env);

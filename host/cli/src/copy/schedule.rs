@@ -4,7 +4,7 @@ use super::job::Job;
 use super::progress::State;
 use super::selection::Selection;
 use super::side::Failure;
-use super::{CopyArgs, Run};
+use super::{CopyArgs, Run, STREAMS};
 use crate::output::format::sanitize;
 use crate::paths;
 use anyhow::Result;
@@ -66,7 +66,7 @@ impl Schedule {
             }
             entry.record(run, args, result)
         });
-        let mut visits = visits.buffer_unordered(args.parallel.into());
+        let mut visits = visits.buffer_unordered(args.parallel.unwrap_or(STREAMS).into());
         while visits.next().await.transpose()?.is_some() {
             run.progress.unchecked.update(|count| count.saturating_sub(1));
         }

@@ -2,11 +2,9 @@
 
 use super::Run;
 use super::destination::{Destination, REMEDY};
-use super::format::Format;
 use super::progress::State;
 use super::reader::Reader;
 use super::settings::{Settings, is_headwater};
-use super::side::Side;
 use anyhow::{Result, bail};
 use headwater_client::{CloseReason, Expiry, Metadata, Stream};
 use std::time::Duration;
@@ -25,9 +23,9 @@ pub(crate) struct Transfer {
 
 impl Transfer {
     /// Starts at the beginning of both streams.
-    pub(crate) fn new(source: Stream, destination: Stream, settings: &Settings) -> Transfer {
+    pub(crate) fn new(source: Reader, destination: Stream, settings: &Settings) -> Transfer {
         Transfer {
-            source: Reader::new(Side::Source, source, Format::of(&settings.source.content_type)),
+            source,
             destination: Destination::new(destination, &settings.source),
             earliest_offset: settings.source.earliest_offset.clone(),
             source_expiry: settings.source.expiry.clone(),
@@ -66,7 +64,10 @@ impl Transfer {
             if records.is_empty() && was_ahead && self.is_destination_ahead() {
                 return Err(self.destination.surplus());
             }
-            self.destination.write(run, records).await?;
+            // A close with a reason goes alone, so that a destination without reasons still gets the data.
+            let closes =
+                self.source.is_caught_up() && self.source.is_closed() && self.source.close_reason().is_none();
+            self.destination.write(run, records, closes).await?;
             if !self.source.is_caught_up() {
                 continue;
             }
