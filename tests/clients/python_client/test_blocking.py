@@ -1,5 +1,6 @@
 """The blocking client. It shares its logic with the asynchronous one, so these tests are about threads."""
 
+import asyncio
 import itertools
 import os
 import subprocess
@@ -10,10 +11,11 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+import httpx
 import pytest
 from headwater_client import Headwater
 
-from faults import NEVER, PATIENCE, fails_with
+from faults import NEVER, PATIENCE, Network, fails_with
 from servers import PACKAGE, TOKEN
 
 # A fork, threads that outlive the main thread, and an exit without `close`.
@@ -68,6 +70,51 @@ def test_every_call_works(client: Headwater, name: str) -> None:
     assert [stream.name for stream in client.list(name, order="desc")] == [f"{name}/log"]
     with fails_with("not-found"):
         client.history(name)
+
+
+def test_a_listing_fetches_each_page_when_it_is_needed(url: str, network: Network, name: str) -> None:
+    async def shrink_pages(request: httpx.Request) -> httpx.Response:
+        request.url = request.url.copy_set_param("limit", 2)
+        return await network.deliver(request)
+
+    names = [f"{name}/{number}" for number in range(5)]
+    with Headwater(url, token=TOKEN, http=httpx.AsyncClient(transport=network)) as client:
+        for each in names:
+            client.create(each)
+        network.requests.clear()
+        network.fault = shrink_pages
+        listed = [(stream.name, len(network.requests)) for stream in client.list(name)]
+        assert listed == list(zip(names, [1, 1, 2, 2, 3], strict=True))
+        assert list(client.list(f"{name}/none")) == []
+
+
+@pytest.mark.parametrize("size", [100, 100_000])
+def test_a_fast_source_waits_for_a_slow_server(url: str, network: Network, name: str, size: int) -> None:
+    is_open = threading.Event()
+    produced: list[str] = []
+
+    async def hold_appends(request: httpx.Request) -> httpx.Response:
+        if request.method == "POST":
+            await asyncio.to_thread(is_open.wait)
+        return await network.deliver(request)
+
+    def tokens() -> Iterator[str]:
+        for number in range(2_000_000 // size):
+            produced.append(str(number).ljust(size))
+            yield produced[-1]
+
+    network.fault = hold_appends
+    with Headwater(url, token=TOKEN, http=httpx.AsyncClient(transport=network)) as client:
+        ending = client.start_write(name, tokens(), close_after=NEVER)
+        while len(produced) * size < 400_000:
+            time.sleep(0.01)
+        time.sleep(0.5)
+        lead = len(produced) * size
+        is_open.set()
+        assert ending.result().reason == "completed"
+        assert client.history(name).messages == produced
+    # One request, the messages for the next, and the source's own lead.
+    assert lead <= 1_400_000
 
 
 @pytest.mark.parametrize("error", [KeyError, KeyboardInterrupt])

@@ -64,7 +64,7 @@ async def test_history_pages_backwards_and_joins_a_read(streams: AsyncHeadwater,
 
 async def test_history_and_list_follow_their_pages(watched: AsyncHeadwater, network: Network, name: str) -> None:
     async def shrink_pages(request: httpx.Request) -> httpx.Response:
-        request.url = request.url.copy_add_param("limit" if "__ds" in request.url.path else "max-bytes", 1)
+        request.url = request.url.copy_set_param("limit" if "__ds" in request.url.path else "max-bytes", 1)
         return await network.deliver(request)
 
     names = [f"{name}/a+b", f"{name}/b%20c", f"{name}/c&d"]
@@ -83,6 +83,15 @@ async def test_history_and_list_follow_their_pages(watched: AsyncHeadwater, netw
     while (reasons := [stream.reason async for stream in watched.list(name)]) == [None] * 3:
         await asyncio.sleep(0.1)
     assert reasons == ["stopped", None, None]
+
+
+async def test_a_listing_takes_the_largest_pages(watched: AsyncHeadwater, network: Network, name: str) -> None:
+    names = [f"{name}/{number:03}" for number in range(101)]
+    for each in names:
+        await watched.create(each)
+    network.requests.clear()
+    assert [stream.name async for stream in watched.list(name)] == names
+    assert [request.url.params["limit"] for request in network.requests] == ["1000"]
 
 
 async def test_settings_of_a_create(streams: AsyncHeadwater, name: str) -> None:

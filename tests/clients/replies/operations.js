@@ -69,12 +69,19 @@ export async function checkOperations(options) {
     const names = range(105).map((index) => `${prefix}/${1000 + index}`)
     await Promise.all(names.map((name) => streams.create(name)))
     await streams.stop(names[0])
+    let pages = 0
+    function shrinkPages(url, init) {
+      pages += 1
+      return fetch(url.replace("limit=1000", "limit=50"), init)
+    }
+    const paged = new Headwater({ ...options, fetch: shrinkPages })
     assert.deepEqual(
-      (await collect(streams.list(prefix))).map(({ name }) => name),
+      (await collect(paged.list(prefix))).map(({ name }) => name),
       names,
     )
+    assert.equal(pages, 3)
     const backwards = await eventually(async () => {
-      const rows = await collect(streams.list(prefix, { order: "desc" }))
+      const rows = await collect(paged.list(prefix, { order: "desc" }))
       assert.equal(rows.at(-1).reason, "stopped")
       return rows
     })

@@ -137,9 +137,9 @@ class Headwater:
     def list(self, prefix: str, *, order: Literal["asc", "desc"] = "asc") -> Iterator[StreamInfo]:
         """Yields the streams whose names begin with `prefix`, in the order of their names."""
         background = self._background()
-        streams = background.client.list(prefix, order=order)
-        while (stream := background.run(_next(streams))) is not None:
-            yield stream
+        pages = background.client._pages(prefix, order)
+        while (page := background.run(_next(pages))) is not None:
+            yield from page
 
     def history(self, name: str, *, tail: int | None = None, before: str | None = None) -> History:
         """Returns all stored messages, or the last `tail` of them, optionally before a page's `start`."""

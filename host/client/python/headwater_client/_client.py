@@ -148,7 +148,12 @@ class AsyncHeadwater:
 
     async def list(self, prefix: str, *, order: Literal["asc", "desc"] = "asc") -> AsyncIterator[StreamInfo]:
         """Yields the streams whose names begin with `prefix`, in the order of their names."""
-        query = {"prefix": protocol.escape(prefix)}
+        async for page in self._pages(prefix, order):
+            for stream in page:
+                yield stream
+
+    async def _pages(self, prefix: str, order: str) -> AsyncIterator[Sequence[StreamInfo]]:
+        query = {"prefix": protocol.escape(prefix), "limit": str(protocol.MAX_PAGE)}
         if order != "asc":
             query["order"] = order
         action = f"list {query['prefix']}"
@@ -159,8 +164,7 @@ class AsyncHeadwater:
                 streams = [_stream_info(row) for row in page["streams"]]
             except (ValueError, TypeError, KeyError) as error:
                 raise bad_response(action, response) from error
-            for stream in streams:
-                yield stream
+            yield streams
             if page.get("next") is None:
                 return
             query["after"] = page["next"]

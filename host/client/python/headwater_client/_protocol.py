@@ -19,6 +19,8 @@ STREAM_TAG = "Headwater-Stream-Tag"
 RENEW = "/__ds/renew"
 # The bound of a request's messages. A larger one has a request of its own.
 REQUEST_BYTES = 512 << 10
+# The most streams that a page of a listing can have.
+MAX_PAGE = 1000
 # The server's limit for a body, without the brackets of a batch.
 _MAX_MESSAGE_BYTES = (32 << 20) - 2
 _LONE_PERCENT_SIGN = re.compile(r"%(?![0-9A-Fa-f]{2})")

@@ -11,8 +11,25 @@ from ._writer import log_late_error
 
 Source = Iterable[object] | Callable[[threading.Event], Iterable[object]]
 
-# Without a lead, the source would wait for the event loop after every message.
-_MAX_LEAD = 64
+# The threads synchronize once for each step of this size, because that takes longer than encoding a message.
+_STEP_BYTES = 16 << 10
+# Without a lead, the source would wait for the event loop after every step.
+_LEAD_STEPS = 2
+
+
+class _Steps:
+    """Divides messages into steps. Each thread has its own, and both see the same messages."""
+
+    def __init__(self) -> None:
+        self._bytes = 0
+
+    def add(self, message: bytes) -> bool:
+        """Returns whether the message ends a step."""
+        self._bytes += len(message)
+        if self._bytes < _STEP_BYTES:
+            return False
+        self._bytes = 0
+        return True
 
 
 class Relay:
@@ -20,7 +37,7 @@ class Relay:
         self._action = action
         self._source = source
         self._has_ended = threading.Event()
-        # Closed until the write asks for its first message.
+        # Counts steps. Closed until the write asks for its first message.
         self._room = threading.Semaphore(0)
         self._queue: deque[Encoded | Exception | None] = deque()
         self._arrived = asyncio.Event()
@@ -29,12 +46,14 @@ class Relay:
     async def messages(self) -> AsyncIterator[Encoded]:
         """Runs on the event loop."""
         self._loop = asyncio.get_running_loop()
-        self._room.release(_MAX_LEAD)
+        self._room.release(_LEAD_STEPS)
+        steps = _Steps()
         try:
             while (item := await self._take()) is not None:
                 if isinstance(item, Exception):
                     raise item
-                self._room.release()
+                if steps.add(item):
+                    self._room.release()
                 yield item
         finally:
             self.end()
@@ -54,13 +73,17 @@ class Relay:
 
     def feed(self) -> Exception | None:
         """Iterates the source in the calling thread, until it or the write ends. Returns the source's error."""
+        steps = _Steps()
         try:
             with closing(self._encoded()) as messages:
-                while self._room.acquire() and not self._has_ended.is_set():
+                self._room.acquire()
+                while not self._has_ended.is_set():
                     message = next(messages, None)
                     self._put(message)
                     if message is None:
                         break
+                    if steps.add(message):
+                        self._room.acquire()
         except Exception as error:  # noqa: BLE001
             if not self._has_ended.is_set():
                 self._put(error)

@@ -131,7 +131,7 @@ export class Headwater {
     const action = `list ${escaped}`
     let after: string | undefined
     do {
-      const query = { prefix: escaped, order: order === "asc" ? undefined : order, after }
+      const query = { prefix: escaped, order: order === "asc" ? undefined : order, after, limit: "1000" }
       const { body } = await this.#http.send({ action, method: "GET", path: "/__ds/streams", query, mayLackRoute })
       const page = parseJson(body) as Listing | undefined
       if (!page?.streams) throw badResponse(action)
