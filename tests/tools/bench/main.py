@@ -14,6 +14,7 @@ import backends
 import baseline
 import batched
 import bill
+import bulk
 import chats
 import detector
 import disk
@@ -110,6 +111,9 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[LabelledRow]]] = {
     "backend-capacity": backends.capacity,
     "backend-follow": following.beside_redis,
     "backend-latency": replies.with_and_without_batches,
+    "concurrent-appends": bulk.concurrent_appends,
+    "python-list": bulk.python_listing,
+    "copy-chats": bulk.copied_chats,
     "job-memory": jobs.memory,
     "failover-disk": partial(failover.rounds, failover.kill, "disk"),
     "failover-database": partial(failover.rounds, failover.kill, "database"),
