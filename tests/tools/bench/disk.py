@@ -6,7 +6,7 @@ from functools import partial
 
 import load
 from servers import Server, Testbed
-from settings import MIB, Row, Settings, medians, show
+from settings import MIB, LabelledRow, Row, Settings, medians, show
 
 
 async def compare(
@@ -100,15 +100,19 @@ async def paced_streams(settings: Settings) -> AsyncIterator[Row]:
     yield await compare(settings, "cpu_us", workload)
 
 
-async def catch_up(settings: Settings) -> AsyncIterator[Row]:
-    async def workload(mebibytes: int, server: Server) -> Row:
-        await load.fill(f"{server.url}/s", mebibytes)
+async def catch_up(settings: Settings) -> AsyncIterator[LabelledRow]:
+    """JSON by Node's `fetch`, which accepts gzip, and random bytes by `node:http`, which does not."""
+
+    async def workload(client: str, mebibytes: int, server: Server) -> Row:
+        fill = load.fill_json if client == "fetch" else load.fill
+        await fill(f"{server.url}/s", mebibytes)
         os.sync()
-        return await load.read(f"{server.url}/s", mebibytes, times=5)
+        return await load.read(f"{server.url}/s", mebibytes, 5, client)
 
     for mebibytes in filter(settings.selects, (64, 640)):
-        row = await compare(settings, "mb_per_s", partial(workload, mebibytes))
-        yield {"mib": mebibytes, **row}
+        for client in "fetch", "http":
+            row = await compare(settings, "mb_per_s", partial(workload, client, mebibytes))
+            yield {"client": client, "mib": mebibytes, **row}
 
 
 async def delivery(settings: Settings) -> AsyncIterator[Row]:

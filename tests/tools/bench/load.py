@@ -3,6 +3,8 @@
 import asyncio
 import json
 import os
+import random
+import string
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
@@ -76,8 +78,30 @@ async def fill(url: str, mebibytes: int, connections: int = 4) -> None:
         await asyncio.gather(*(write() for _ in range(connections)))
 
 
-async def read(url: str, mebibytes: int, times: int = 1) -> Row:
-    return await measure("node", HERE / "catch-up.mjs", url, mebibytes * MIB, times)
+def messages(size: int) -> list[str]:
+    """JSON messages of random words. With a comma each, they take exactly `size` bytes."""
+    chance = random.Random(size)
+    words = ["".join(chance.choices(string.ascii_lowercase, k=chance.randint(2, 9))) for _ in range(5000)]
+    result: list[str] = []
+    while size > 1000:
+        text = " ".join(chance.choices(words, k=chance.randint(5, 40)))
+        result.append(f'{{"id":{len(result)},"type":"text","text":"{text}"}}')
+        size -= len(result[-1]) + 1
+    return [*result, json.dumps("x" * (size - 3))]
+
+
+async def fill_json(url: str, mebibytes: int) -> None:
+    """Like `fill`, with `messages`."""
+    headers = {"content-type": "application/json"}
+    body = f"[{','.join(messages(MIB))}]".encode()
+    async with session() as http:
+        await http.put(url, headers=headers)
+        for _ in range(mebibytes):
+            await http.post(url, data=body, headers=headers)
+
+
+async def read(url: str, mebibytes: int, times: int = 1, client: str = "http") -> Row:
+    return await measure("node", HERE / "catch-up.mjs", url, mebibytes * MIB, times, client)
 
 
 async def numbers(http: aiohttp.ClientSession, url: str) -> list[int]:

@@ -18,6 +18,7 @@ import bulk
 import chats
 import detector
 import disk
+import drains
 import failover
 import following
 import footprint
@@ -27,6 +28,8 @@ import instructions
 import jobs
 import lifetime
 import monitoring
+import policies
+import reads
 import relays
 import replicated
 import replies
@@ -48,6 +51,8 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[LabelledRow]]] = {
     "large-appends": disk.large_appends,
     "paced-streams": disk.paced_streams,
     "catch-up": disk.catch_up,
+    "read-cpu": reads.cpu,
+    "read-bytes": reads.wire_bytes,
     "delivery": disk.delivery,
     "forwarded-appends": forwarding.appends,
     "instructions": instructions.appends,
@@ -85,6 +90,8 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[LabelledRow]]] = {
     "s3-writers": s3.waiting_writers,
     "s3-background": s3.background,
     "s3-read": s3.cold_read,
+    "s3-pages": reads.cold_pages,
+    "s3-drain": drains.open_streams,
     "s3-failover": s3.failover,
     "auto-restore": restart.auto_restore,
     "single": single.cases,
@@ -104,6 +111,9 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[LabelledRow]]] = {
     "chat-puts": chats.puts,
     "chat-bucket": chats.one_node_on_bucket,
     "cluster-bill": bill.three_nodes,
+    "regional-bill": bill.regions,
+    "policy-test": policies.test_loop,
+    "policy-cost": policies.stream_cost,
     "abandoned": partial(abandoned.replies, False),
     "abandoned-released": partial(abandoned.replies, True),
     "replies": replies.times,

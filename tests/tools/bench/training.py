@@ -15,6 +15,7 @@ import backends
 import chats
 import lifetime
 import load
+import reads
 import security
 import wal_store
 from bucket import Bucket
@@ -89,6 +90,8 @@ async def one_node(binary: Path) -> None:
         await short_streams([node], 2500)
         await load.fill(f"{node.url}/large", 200)
         await load.read(f"{node.url}/large", 200, times=3)
+        await reads.cpu_costs(node)
+        await load.read(f"{node.url}/long", reads.MEBIBYTES, 3, "fetch")
         await load.output(binary, "run", f"{node.url}/job", "--", "seq", 200_000)
         await load.output("curl", "-sSf", "--noproxy", "*", f"{node.url}/__ds/streams?limit=[900-920]")
         await stop([node])
