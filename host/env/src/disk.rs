@@ -28,6 +28,10 @@ pub trait Disk: Send + Sync {
     fn write_atomic(&self, path: &Path, contents: &[u8]) -> io::Result<()>;
     /// Like [`Disk::write_atomic`], but the file is never readable by anyone except its owner.
     fn write_secret(&self, path: &Path, contents: &[u8]) -> io::Result<()>;
+    /// Reads a file of [`Disk::write_secret`]. Fails if another user could have read or written it.
+    fn read_secret(&self, path: &Path) -> io::Result<Vec<u8>> {
+        self.read(path)
+    }
     /// Opens a file for random reads and writes. With `create`, creates it if it does not exist.
     fn open(&self, path: &Path, create: bool) -> io::Result<Box<dyn DiskFile>>;
     /// Renames a file, replacing any existing one, and syncs the directory.

@@ -34,7 +34,11 @@ pub fn parse_origin(text: &str) -> Result<String, String> {
 
 /// Keeps the pages of other sites from a cluster on loopback. They reveal themselves by `Origin` or, after DNS
 /// rebinding, by `Host`.
-pub(crate) fn check_loopback(settings: &Settings, head: &request::Parts, present: Present) -> Result<(), Problem> {
+pub(crate) fn check_loopback(
+    settings: &Settings,
+    head: &request::Parts,
+    present: Present,
+) -> Result<(), Problem> {
     if !settings.loopback_only {
         return Ok(());
     }

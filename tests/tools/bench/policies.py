@@ -24,7 +24,7 @@ def cpu_of(binary: Path, directory: Path, *arguments: object) -> float:
     """Runs a policy command, with a cache of its own. Includes the processes that it starts."""
     env = os.environ | {"XDG_CACHE_HOME": str(directory / "cache"), "CARGO_TARGET_DIR": str(directory / "target")}
     before = resource.getrusage(resource.RUSAGE_CHILDREN)
-    command = [binary, "policy", *map(str, arguments)]
+    command = [str(binary), "policy", *map(str, arguments)]
     subprocess.run(command, cwd=directory, env=env, check=True, capture_output=True)
     after = resource.getrusage(resource.RUSAGE_CHILDREN)
     return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
