@@ -22,7 +22,7 @@ pub async fn migrate(source: &Cluster, target: &Cluster, env: &BTreeMap<String, 
     let (stdout, _) = headwater(0, &["backup", "--to", &store, "--admin", admin.base()], env).await?;
     ensure!(stdout.starts_with("backed up 2 streams"), "{stdout}");
     headwater_harness::eventually("the log line", || async {
-        ensure!(source.node(1).log().contains("released the pin"), "the pin was not released");
+        ensure!(source.node(1).log().contains("releasePin"), "the pin was not released");
         Ok(())
     })
     .await?;

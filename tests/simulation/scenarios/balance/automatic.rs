@@ -67,6 +67,22 @@ fn a_fourth_node_gets_its_share_of_1000_streams_in_a_minute() {
     scenario(async |cluster| join_fourth_node(cluster, None, 1000).await);
 }
 
+/// A policy that balances by load waits 30 s. `rules` receives load only to pack new streams.
+#[test]
+fn rules_do_not_wait_for_load_to_settle() {
+    scenario(async |cluster| {
+        cluster.start_three(5).await?;
+        open_streams(cluster, "/s/", 40).await?;
+        activate(cluster, "rules", "").await?;
+        configure(cluster, json!({ "enabled": true })).await?;
+
+        cluster.start(4).await;
+        sleep_ms(20_000).await;
+        ensure!(assigned(cluster, 4) > 0, "no stream has moved");
+        Ok(())
+    });
+}
+
 #[test]
 fn a_fourth_node_gets_its_share_under_rules() {
     let count = headwater_harness::scale("HEADWATER_STREAMS", 200, 1000);

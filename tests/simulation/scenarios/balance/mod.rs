@@ -29,7 +29,7 @@ const GPU_RULE: &str = "[[place]]\nprefix = '/gpu/'\nrequire = { kind = 'gpu' }"
 async fn activate(cluster: &Cluster, name: &str, config: &str) -> Result<()> {
     let component = prebuilt(name)?;
     let policy = headwater_node_policy::digest_of(&component);
-    let needs = Needs { labels: name == "rules", load: matches!(name, "least-loaded" | "pack") };
+    let needs = Needs { labels: name == "rules", load: matches!(name, "least-loaded" | "pack" | "rules") };
     let can_refuse = matches!(name, "rules" | "probe");
     let settings = Settings { config: Config::new(config), can_refuse, ..Settings::default() };
     for command in [
