@@ -1,6 +1,7 @@
 // The append of a closed source's last data also closes the copy, and no earlier one does.
 import assert from "node:assert/strict"
 import { randomBytes } from "node:crypto"
+import { setTimeout as sleep } from "node:timers/promises"
 import { end } from "../end.js"
 import { JSON_TYPE, assertCopied, copy, create, headwater, proxy, reference } from "./common.js"
 
@@ -59,4 +60,15 @@ for (const server of [headwater, reference]) {
   const posts = await postsOf(long, server)
   assert.deepEqual(posts.slice(-2), ["append", "append+close"])
 }
+
+// After a long outage, another run appends first.
+await create(`${headwater}/outage/source`, "text/plain", "data", { "stream-closed": "true" })
+let attempts = 0
+const outage = await proxy(headwater, async ({ method, forward }) => {
+  if (method === "POST" && ++attempts === 1) return { status: 502 }
+  if (method === "POST" && attempts === 2) await sleep(3500).then(() => forward())
+  return forward()
+})
+await copy(`${headwater}/outage/source`, `${outage}/outage/copy`)
+await assertCopied(`${headwater}/outage/source`, `${headwater}/outage/copy`)
 end("passed")

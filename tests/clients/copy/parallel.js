@@ -33,9 +33,12 @@ async function assertAtOnce(expected, isHeld, from, to, ...flags) {
 const isCreate = (method) => method === "PUT"
 const isSourceRead = (method, url) => method === "GET" && url.startsWith("/few/")
 
-await createAll("/many/", 200, 10)
-await assertAtOnce(192, isCreate, "/many/", "/small/")
-for (const name of names(200)) await assertCopied(`${headwater}/many/${name}`, `${headwater}/small/${name}`)
+// Only a destination that has kept up gets more.
+await createAll("/many/", 500, 10)
+await assertAtOnce(16, isCreate, "/many/", "/slow/")
+let creates = 0
+await assertAtOnce(192, (method) => isCreate(method) && ++creates > 300, "/many/", "/small/")
+for (const name of names(500)) await assertCopied(`${headwater}/many/${name}`, `${headwater}/small/${name}`)
 
 await createAll("/few/", 20, 10)
 await assertAtOnce(16, isSourceRead, "/few/", "/read/")

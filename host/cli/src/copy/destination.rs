@@ -59,6 +59,8 @@ impl Destination {
     /// Matches or appends the first of `records`, and returns their length.
     async fn write_some(&mut self, run: &Run, records: &Bytes, closes: bool) -> Result<usize> {
         let mut retry = Retry::new(&run.env);
+        // An outage must not use up the time for a conflict.
+        let mut conflict = Retry::new(&run.env);
         let mut limit = self.batch_bytes;
         loop {
             // Reading before every append also finds other writers, and a TO that is FROM under another URL.
@@ -85,7 +87,7 @@ impl Destination {
                     byte_size(batch.len() as u64)
                 ),
                 (ErrorKind::Conflict | ErrorKind::Closed, _) => ensure!(
-                    retry.wait(CONFLICT_TIMEOUT).await,
+                    conflict.wait(CONFLICT_TIMEOUT).await,
                     "the destination rejects the append, perhaps for another writer's Stream-Seq: {error}; {REMEDY}"
                 ),
                 (ErrorKind::Interrupted | ErrorKind::Unavailable, _)

@@ -45,6 +45,9 @@ const SLOTS: u16 = 16;
 /// A small stream mostly waits for the destination's store, so many more of them share its writes. A proxy needs
 /// two connections for each, and nginx allows 512 by default.
 const STREAMS: u16 = 192;
+/// Each stream that is done within this time admits one more, and each slower one admits one fewer. Behind a rate
+/// limit or a slow link, more streams would only wait until they time out.
+const QUICK_VISIT: Duration = Duration::from_secs(3);
 
 /// What the streams of one command share.
 struct Run {

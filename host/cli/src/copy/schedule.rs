@@ -4,11 +4,11 @@ use super::job::Job;
 use super::progress::State;
 use super::selection::Selection;
 use super::side::Failure;
-use super::{CopyArgs, Run, STREAMS};
+use super::{CopyArgs, QUICK_VISIT, Run, SLOTS, STREAMS};
 use crate::output::format::sanitize;
 use crate::paths;
 use anyhow::Result;
-use futures_util::stream::{self, StreamExt};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -59,18 +59,24 @@ impl Schedule {
         if args.follow && is_check {
             run.progress.unchecked.set(due.len() as u64);
         }
-        let visits = stream::iter(due).map(|entry| async move {
+        let mut waiting = due.into_iter().map(|entry| async move {
+            let started = run.env.clock.monotonic();
             let result = entry.job.catch_up(run, is_check).await;
             if round == Round::Last {
                 entry.job.finish();
             }
-            entry.record(run, args, result)
+            entry.record(run, args, result).map(|()| run.env.clock.monotonic() - started)
         });
-        let mut visits = visits.buffer_unordered(args.parallel.unwrap_or(STREAMS).into());
-        while visits.next().await.transpose()?.is_some() {
+
+        let (fewest, most) = args.parallel.map_or((SLOTS, STREAMS), |count| (count, count));
+        let mut width = fewest;
+        let mut visits = FuturesUnordered::new();
+        loop {
+            visits.extend(waiting.by_ref().take(usize::from(width).saturating_sub(visits.len())));
+            let Some(took) = visits.next().await.transpose()? else { return Ok(()) };
+            width = if took < QUICK_VISIT { most.min(width + 1) } else { fewest.max(width - 1) };
             run.progress.unchecked.update(|count| count.saturating_sub(1));
         }
-        Ok(())
     }
 
     pub(crate) fn failed_paths(&self) -> impl Iterator<Item = &String> {
