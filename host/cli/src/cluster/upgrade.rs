@@ -3,6 +3,7 @@
 use crate::client::{AdminFlags, decode};
 use crate::output::format::{cell, sanitize};
 use crate::output::{out, print_json, table};
+use anyhow::ensure;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use headwater_node_admin_api::Exit;
@@ -38,6 +39,7 @@ pub(crate) async fn run(UpgradeArgs { command, admin }: UpgradeArgs, env: Env) -
     let body = match command {
         UpgradeCommand::Status => client.get("/admin/upgrade").await?,
         UpgradeCommand::Finalize => {
+            check_responder(&decode(&client.get("/admin/upgrade").await?)?)?;
             let client = client.timeout(FINALIZE_TIMEOUT);
             client.request(Method::POST, "/admin/upgrade/finalize", Bytes::new()).await?.into_result()?
         }
@@ -53,9 +55,24 @@ pub(crate) async fn run(UpgradeArgs { command, admin }: UpgradeArgs, env: Env) -
     Ok(Exit::Done)
 }
 
+/// The responding node may be the one that has yet to be upgraded.
+fn newest_version(status: &UpgradeStatus) -> u32 {
+    status.nodes.iter().filter_map(|node| node.max_version).fold(status.latest_version, u32::max)
+}
+
+/// An old node would report success, because it knows no newer version.
+fn check_responder(status: &UpgradeStatus) -> anyhow::Result<()> {
+    let own = status.latest_version;
+    ensure!(
+        own == newest_version(status),
+        "cannot finalize the upgrade: this node supports only versions up to {own}: upgrade it"
+    );
+    Ok(())
+}
+
 fn render_status(status: &UpgradeStatus) -> String {
     let version = status.cluster_version;
-    let latest = status.latest_version;
+    let latest = newest_version(status);
     let rows: Vec<_> = status.nodes.iter().map(|node| node_row(node, latest)).collect();
     let advice = if version >= latest {
         "Nothing to finalize.".to_owned()
@@ -82,6 +99,21 @@ fn node_row(node: &NodeVersions, latest: u32) -> Vec<String> {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn an_old_node_does_not_pass_for_up_to_date() {
+        let nodes = json!([
+            { "id": 1, "min_version": 14, "max_version": 21 },
+            { "id": 2, "min_version": 14, "max_version": 22 },
+        ]);
+        let status = json!({ "cluster_version": 21, "latest_version": 21, "nodes": nodes });
+        let status: UpgradeStatus = decode(&status).unwrap();
+
+        let text = render_status(&status);
+        assert!(text.contains("1   14-21     needs upgrade") && text.contains("once every node"), "{text}");
+        assert!(check_responder(&status).is_err());
+        assert!(check_responder(&UpgradeStatus { latest_version: 22, ..status }).is_ok());
+    }
 
     #[test]
     fn status_advises_finalizing_only_when_every_node_is_ready() {
