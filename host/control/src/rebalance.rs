@@ -92,10 +92,8 @@ pub(crate) async fn plan_with(
     damping: Option<Damping>,
     has_time: impl Fn() -> bool + Send + 'static,
 ) -> Result<Plan, EvaluateError> {
-    let busy = match view.asked_policy() {
-        Some(policy) if policy.needs.load => controller.peers.busiest().await,
-        _ => BTreeMap::new(),
-    };
+    let uses_load = controller.evaluate_concurrently(Purpose::DryRun, view, planner::uses_load).await?;
+    let busy = if uses_load { controller.peers.busiest().await } else { BTreeMap::new() };
     let traffic = controller.traffic(view).await?;
     let planning = controller.evaluate_concurrently(purpose, view, move |view, placement| {
         let options =

@@ -104,12 +104,17 @@ pub(crate) struct Options<'a> {
 pub(crate) fn rebalance(view: &View, placement: &dyn Placement, options: &Options<'_>) -> Plan {
     match view.asked_policy() {
         Some(policy) if !policy.digest.is_default_policy() => {
-            let uses_load = policy.needs.load && !view.inputs(placement).load_moves_nothing;
+            let uses_load = uses_load(view, placement);
             let busy = if uses_load { options.busy } else { &BTreeMap::new() };
             Plan { uses_load, ..by_policy::plan(view, placement, &Options { busy, ..*options }) }
         }
         _ => by_share::plan(view, options.damping),
     }
+}
+
+/// Whether the load of streams can decide a rebalance under the active policy.
+pub(crate) fn uses_load(view: &View, placement: &dyn Placement) -> bool {
+    view.asked_policy().is_some_and(|policy| policy.needs.load) && !view.inputs(placement).load_moves_nothing
 }
 
 /// Plans without a cluster. Load reports of streams are derived from their traffic.
