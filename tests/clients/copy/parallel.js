@@ -10,35 +10,41 @@ async function createAll(prefix, count, bytes) {
   await Promise.all(names(count).map((name) => create(headwater + prefix + name, "text/plain", name.padEnd(bytes))))
 }
 
-// Holds back the requests that `isHeld` selects, and checks that exactly `expected` of them arrive meanwhile.
-async function assertAtOnce(expected, isHeld, from, to, ...flags) {
+// Holds back the requests that `isHeld` selects until `least` have arrived, and returns how many arrive meanwhile.
+async function countAtOnce(least, isHeld, from, to, ...flags) {
   const released = Promise.withResolvers()
-  let held = 0
+  // A request that is held for long is repeated.
+  const held = new Set()
   const gate = await proxy(headwater, async ({ method, url, forward }) => {
     if (isHeld(method, url)) {
-      held += 1
+      held.add(url)
       await released.promise
     }
     return forward()
   })
   const run = start([gate + from, gate + to, ...flags])
-  await run.until(() => held >= expected)
+  await run.until(() => held.size >= least)
   await sleep(300)
-  assert.equal(held, expected, `${from} to ${to}`)
+  const count = held.size
 
   released.resolve()
   await run.ends(0)
+  return count
+}
+
+async function assertAtOnce(expected, isHeld, from, to, ...flags) {
+  assert.equal(await countAtOnce(expected, isHeld, from, to, ...flags), expected, `${from} to ${to}`)
 }
 
 const isCreate = (method) => method === "PUT"
 const isSourceRead = (method, url) => method === "GET" && url.startsWith("/few/")
 
-// Only a destination that has kept up gets more.
-await createAll("/many/", 500, 10)
+// Only a destination that has kept up gets more. How many more depends on its speed.
+await createAll("/many/", 100, 10)
 await assertAtOnce(16, isCreate, "/many/", "/slow/")
 let creates = 0
-await assertAtOnce(192, (method) => isCreate(method) && ++creates > 300, "/many/", "/small/")
-for (const name of names(500)) await assertCopied(`${headwater}/many/${name}`, `${headwater}/small/${name}`)
+assert.ok((await countAtOnce(17, (method) => isCreate(method) && ++creates > 50, "/many/", "/small/")) > 16)
+for (const name of names(100)) await assertCopied(`${headwater}/many/${name}`, `${headwater}/small/${name}`)
 
 await createAll("/few/", 20, 10)
 await assertAtOnce(16, isSourceRead, "/few/", "/read/")

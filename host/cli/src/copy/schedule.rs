@@ -68,13 +68,12 @@ impl Schedule {
             entry.record(run, args, result).map(|()| run.env.clock.monotonic() - started)
         });
 
-        let (fewest, most) = args.parallel.map_or((SLOTS, STREAMS), |count| (count, count));
-        let mut width = fewest;
+        let mut width = args.parallel.unwrap_or(SLOTS);
         let mut visits = FuturesUnordered::new();
         loop {
             visits.extend(waiting.by_ref().take(usize::from(width).saturating_sub(visits.len())));
             let Some(took) = visits.next().await.transpose()? else { return Ok(()) };
-            width = if took < QUICK_VISIT { most.min(width + 1) } else { fewest.max(width - 1) };
+            width = args.parallel.unwrap_or_else(|| next_width(width, took));
             run.progress.unchecked.update(|count| count.saturating_sub(1));
         }
     }
@@ -134,5 +133,25 @@ impl Entry {
         if let Some(state) = state {
             run.progress.count(state).update(|count| count + 1);
         }
+    }
+}
+
+/// How many streams may be in progress, after one that `took` this long.
+fn next_width(width: u16, took: Duration) -> u16 {
+    let next = if took < QUICK_VISIT { width + 1 } else { width - 1 };
+    next.clamp(SLOTS, STREAMS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_width_follows_the_destination_within_its_bounds() {
+        let after = |width, streams, took| (0..streams).fold(width, |width, _| next_width(width, took));
+        assert_eq!(after(SLOTS, 10, Duration::ZERO), SLOTS + 10);
+        assert_eq!(after(SLOTS, 1000, Duration::ZERO), STREAMS);
+        assert_eq!(after(STREAMS, 10, QUICK_VISIT), STREAMS - 10);
+        assert_eq!(after(STREAMS, 1000, QUICK_VISIT), SLOTS);
     }
 }
