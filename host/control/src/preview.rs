@@ -41,13 +41,12 @@ pub async fn plan(
     has_time: impl Fn() -> bool + Send + 'static,
 ) -> Result<Preview, PlanError> {
     let lock = ONE_AT_A_TIME.lock().await;
-    let traffic = controller.peers.traffic().await;
+    let needs_load = controller.metadata.view().policy(policy).is_some_and(|policy| policy.needs.load);
+    let busy = async { if needs_load { controller.peers.busiest().await } else { BTreeMap::new() } };
+    // Together, because each waits for a node that does not respond.
+    let (traffic, busy) = tokio::join!(biased; controller.peers.traffic(), busy);
     let view = controller.metadata.view();
     let policies = controller.policies.clone();
-    let busy = match view.policy(policy) {
-        Some(policy) if policy.needs.load => controller.peers.busiest().await,
-        _ => BTreeMap::new(),
-    };
 
     let task = controller.env.spawn_blocking(move || {
         let _lock = lock;

@@ -8,6 +8,7 @@ use super::plan::MAX_CONCURRENT_TRANSFERS;
 use crate::planner::{self, Damping, Options, Plan, Step};
 use crate::{Controller, EvaluateError};
 use headwater_node_metadata::{NodeId, Ownership, StreamId, View};
+use headwater_node_peer::ClusterTraffic;
 use headwater_node_policy::Purpose;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -92,9 +93,13 @@ pub(crate) async fn plan_with(
     damping: Option<Damping>,
     has_time: impl Fn() -> bool + Send + 'static,
 ) -> Result<Plan, EvaluateError> {
-    let uses_load = controller.evaluate_concurrently(Purpose::DryRun, view, planner::uses_load).await?;
+    let inputs = controller.evaluate_concurrently(Purpose::DryRun, view, |view, placement| {
+        (planner::uses_load(view, placement), view.inputs(placement).traffic)
+    });
+    let (uses_load, uses_traffic) = inputs.await?;
     let busy = if uses_load { controller.peers.busiest().await } else { BTreeMap::new() };
-    let traffic = controller.traffic(view).await?;
+    let traffic = if uses_traffic { controller.peers.traffic().await } else { ClusterTraffic::default() };
+
     let planning = controller.evaluate_concurrently(purpose, view, move |view, placement| {
         let options =
             Options { busy: &busy, traffic: &traffic, damping: damping.as_ref(), has_time: &has_time };
