@@ -54,7 +54,8 @@ impl NodeVersions {
         let node = self.node;
         match &self.supported {
             Err(why) => Some(format!(
-                "node {node} is unreachable ({why}): start it, with an empty data directory if its own is lost"
+                "node {node} is unreachable ({why}): start it, with an empty data directory if its own is lost. \
+                 If a deployment has just replaced its container, retry in a few seconds instead"
             )),
             Ok(range) if range.max < version => {
                 Some(format!("node {node} supports only versions up to {}: upgrade it", range.max))
