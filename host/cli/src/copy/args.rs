@@ -29,7 +29,7 @@ pub(crate) struct CopyArgs {
     /// or SIGTERM copies what the source holds by then, checks every stream, and exits.
     #[arg(long)]
     pub(super) follow: bool,
-    /// Number of streams to copy at a time, up to 256. Defaults to 16, or 192 if they are small.
+    /// Number of streams to copy at a time, up to 256. Defaults to 16, or up to 192 if they are small.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub(super) parallel: Option<u16>,
     /// File containing the bearer token for FROM, read again when the token is rejected. Defaults to the token in
