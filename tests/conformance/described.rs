@@ -848,6 +848,7 @@ async fn cover_policies(coverage: &mut AdminCoverage, node: &Node) -> Result<()>
     coverage.call(node, 200, "POST", "/admin/policies/highest-id/simulate", json!({ "streams": 9 })).await?;
     coverage.call(node, 400, "POST", "/admin/policies/highest-id/simulate", json!({ "stream": 9 })).await?;
     coverage.call(node, 400, "POST", "/admin/policies/highest-id/simulate", json!({ "names": "x" })).await?;
+    coverage.call(node, 422, "POST", "/admin/policies/highest-id/simulate", json!({ "config": "x" })).await?;
     coverage.call(node, 404, "POST", "/admin/policies/unknown/simulate", json!({})).await?;
     for (status, policy, request) in [
         (200, "highest-id", json!({})),

@@ -4,7 +4,7 @@ use super::policies::resolve;
 use crate::body::Json;
 use crate::extract::{LocalNode, PathParam};
 use crate::metadata::latest_view;
-use crate::openapi::{Conflict, NotFound, PolicyParam};
+use crate::openapi::{Conflict, NotFound, PolicyParam, Refused};
 use crate::policy_settings::Requested;
 use crate::{Problem, deadline, policy_settings};
 use headwater_node_admin_api::simulation::{SimulatedNode, Simulation, SimulationRequest};
@@ -23,7 +23,7 @@ use headwater_node_rehearsal::simulate::{Named, Setup, Step, simulate_while};
     request_body = SimulationRequest,
     responses(
         (status = 200, body = Simulation, description = "The result. The cluster is unchanged."),
-        NotFound, Conflict,
+        NotFound, Conflict, Refused,
     ),
 )]
 pub(crate) async fn run(
