@@ -335,7 +335,7 @@ impl Startup {
         dir: &DataDir,
         mut stores: Stores,
         start: Start,
-    ) -> Result<Storage, NodeError> {
+    ) -> Result<Storage, StartFailure> {
         let Startup { settings, env, .. } = self;
         let cluster = dir.cluster().ok_or(StartError::NothingToJoin)?;
         let store = stores.main.scoped_to(cluster.0);
@@ -345,7 +345,13 @@ impl Startup {
         if start != Start::Restore {
             peers =
                 archive::with_restore_hint(env, bootstrap::peers(env, dir, &store, settings, start)).await?;
-            reached = archive::committed(env, &store, &settings.node.data, cluster).await?;
+            reached = match archive::committed(env, &store, &settings.node.data, cluster).await {
+                // Another successor has begun a restore since this one found its predecessor.
+                Err(NodeError::Start(StartError::Refused(_))) if start == Start::TakeOver => {
+                    return Err(StartFailure::Preempted);
+                }
+                committed => committed?,
+            };
         }
 
         stores.main = store;

@@ -136,6 +136,53 @@ fn each_standby_that_hangs_adds_only_its_own_wait() {
 }
 
 #[test]
+fn a_standby_that_has_hung_gives_the_next_turn_to_another() {
+    // Otherwise, the order depends on their rounds.
+    for delay_ms in [0, 1_300, 2_600] {
+        with_single(async |cluster, first| {
+            let second = cluster.deploy(2).await?;
+            first.wait_for_standby(cluster).await?;
+            first.fail_point("start.registered", "pause");
+            second.stop().await?;
+            sleep_ms(25_000).await;
+
+            cluster.world.cut(&machine(1), &machine(3));
+            let healthy = cluster.deploy(3).await?;
+            first.wait_for_standby(cluster).await?;
+            sleep_ms(delay_ms).await;
+            let serving = cluster.deploy(4).await?;
+            healthy.wait_for_standby(cluster).await?;
+
+            serving.kill(cluster);
+            sleep_ms(40_000).await;
+            ensure!(healthy.responds(cluster, "/ready").await, "{delay_ms} ms: it has had to wait");
+            ensure!(cluster.read(3, "/a").await == "1");
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_takeover_that_loses_to_a_restore_stands_by() {
+    with_single(async |cluster, first| {
+        let mut slow = cluster.new_container(2);
+        slow.fail_point("start.prepared", "pause");
+        sleep_ms(3_000).await;
+
+        cluster.world.cut(&machine(1), &machine(3));
+        let winner = cluster.deploy(3).await?;
+        slow.fail_point("start.prepared", "off");
+        slow.wait_for_standby(cluster).await?;
+
+        winner.kill(cluster);
+        first.kill(cluster);
+        slow.ready(cluster).await?;
+        ensure!(cluster.read(2, "/a").await == "1");
+        Ok(())
+    });
+}
+
+#[test]
 fn a_held_start_goes_ahead_after_its_delay() {
     with_single(async |cluster, first| {
         let mut held = fail_starts(cluster, &first, ContainerFault::CrashAfter("start.registered")).await?;

@@ -56,6 +56,8 @@ pub(crate) struct History {
     is_overtaken: bool,
     /// Whether an attempt has already looked for a hold.
     is_under_way: bool,
+    /// Whether the last attempt was hanging when it ended. The next one may hang too.
+    has_hung: bool,
 }
 
 impl History {
@@ -78,6 +80,7 @@ impl History {
     pub(crate) fn end_attempt(&mut self) {
         if let Some(responder) = self.responder.take() {
             self.is_under_way = true;
+            self.has_hung = responder.is_hanging();
             self.served = self.served.or(responder.served_nonce());
             self.epoch_at_start = self.epoch_at_start.or(responder.epoch_at_start());
         }

@@ -267,8 +267,17 @@ impl Responder {
     async fn status(&self, declared: &Declared) -> Option<Status> {
         match self.0.node.get() {
             Some(node) => can_serve(&*node.upgrade()?).await.then_some(Status::Serving),
-            None => (self.now() < declared.stage_began + declared.stage_timeout).then_some(Status::Starting),
+            None => (!self.is_overdue(declared)).then_some(Status::Starting),
         }
+    }
+
+    fn is_overdue(&self, declared: &Declared) -> bool {
+        self.now() >= declared.stage_began + declared.stage_timeout
+    }
+
+    /// Whether this start has neither served nor failed in time.
+    pub(super) fn is_hanging(&self) -> bool {
+        self.0.node.get().is_none() && self.declared().is_some_and(|declared| self.is_overdue(&declared))
     }
 
     /// Returns whether the answer was written.

@@ -17,7 +17,7 @@ const ROUND: Duration = Duration::from_secs(4);
 const MAX_SILENT_ROUNDS: u32 = 6;
 /// The same after an answer of a starting process, which answers more often.
 const MAX_SILENT_ROUNDS_OF_START: u32 = 3;
-/// A held start waits this much longer, so that a standby goes first.
+/// A start that is held or has hung waits this much longer, so that a standby goes first.
 const HELD_EXTRA_ROUNDS: u32 = 2;
 /// A fresh start that waits reads the records once in this many rounds.
 const ROUNDS_PER_READ: u64 = 4;
@@ -98,7 +98,7 @@ struct Watch<'a> {
     silent_rounds: u32,
     /// The silent rounds since the last answer of a process that serves.
     unserved_rounds: u32,
-    /// The rounds that a held start waits longer than a standby.
+    /// The rounds that a start that is held or has hung waits longer than a standby.
     extra_rounds: u32,
 }
 
@@ -207,7 +207,8 @@ impl Watch<'_> {
     fn has_waited(&self, rounds: u32) -> bool {
         // After a long silence before the last answer, a standby has had its chance to go first.
         let earlier_silence = self.unserved_rounds - self.silent_rounds;
-        let gives_way = self.held_until.is_some() && earlier_silence < MAX_SILENT_ROUNDS;
+        let may_fail = self.held_until.is_some() || self.history.has_hung;
+        let gives_way = may_fail && earlier_silence < MAX_SILENT_ROUNDS;
         self.silent_rounds == rounds + if gives_way { self.extra_rounds } else { 0 }
     }
 
