@@ -92,11 +92,19 @@ fn pick(random: &mut Random, values: &[&'static str]) -> &'static str {
 
 fn rules(random: &mut Random) -> String {
     let mut lines = Vec::new();
+    let mut outer_form = None;
     for prefix in PREFIXES {
         lines.push(format!("[[place]]\nprefix = '{prefix}'"));
         for key in ["require", "exclude", "prefer"] {
             if random.below(2) == 0 {
-                lines.push(format!("{key} = {}", selector(random)));
+                let mut form = random.below(4);
+                // A rule is invalid if it omits a label that the rule which it overrides requires.
+                match (key, prefix) {
+                    ("require", "/p/") => outer_form = Some(form),
+                    ("require", "/p/deep/") => form = outer_form.unwrap_or(form),
+                    _ => {}
+                }
+                lines.push(format!("{key} = {}", selector(form, random)));
             } else if key == "require" {
                 lines.push("require = {}".to_owned());
             }
@@ -113,9 +121,10 @@ fn rules(random: &mut Random) -> String {
     lines.join("\n")
 }
 
-fn selector(random: &mut Random) -> String {
+/// `form` decides which labels the selector names.
+fn selector(form: u64, random: &mut Random) -> String {
     let zone = random.below(3) as usize;
-    match random.below(4) {
+    match form {
         0 => format!("{{ zone = '{}' }}", ZONES[zone]),
         1 => format!("{{ zone = ['{}', '{}'] }}", ZONES[zone], ZONES[(zone + 1) % 3]),
         2 => format!("{{ kind = '{}' }}", pick(random, &KINDS)),
