@@ -136,7 +136,7 @@ impl Drop for Record {
         // Both log formats escape a field that is a string.
         let client = self.client.map(tracing::field::display);
         tracing::info!(operation, subject = target, arguments, result, client, "admin change");
-        self.state.events.add_request(self.state.env.now_ms(), message);
+        crate::events::record_request(&self.state, message);
     }
 }
 

@@ -18,11 +18,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct EventLog {
     since: u64,
     events: Mutex<VecDeque<Event>>,
+    /// The cluster as it was last observed.
+    last: Mutex<Option<Summary>>,
 }
 
 impl EventLog {
     pub(crate) fn new(now_ms: u64) -> EventLog {
-        EventLog { since: now_ms, events: Mutex::default() }
+        EventLog { since: now_ms, events: Mutex::default(), last: Mutex::default() }
     }
 
     pub(crate) fn after(&self, id: u64) -> Events {
@@ -30,7 +32,7 @@ impl EventLog {
         Events { since: self.since, events }
     }
 
-    pub(crate) fn add_request(&self, time: u64, message: String) {
+    fn add_request(&self, time: u64, message: String) {
         self.push(time, Change::new(REQUEST, None, message));
     }
 
@@ -50,25 +52,41 @@ impl EventLog {
 
 /// Records events until the future is dropped.
 pub(crate) async fn record(state: &RouterState) -> Infallible {
-    let mut last: Option<Summary> = None;
     loop {
         state.env.clock.sleep(POLL_INTERVAL).await;
-        let Some(node) = state.node.load_full() else { continue };
-        let view = node.metadata.view();
-        // An election also adds a log entry.
-        if last.as_ref().is_some_and(|last| last.index == view.index()) {
-            continue;
-        }
-        let summary = Summary::new(&view, node.metadata.status().leader.map(|leader| leader.node));
-        let changes = match &last {
-            Some(last) => changes::between(last, &summary, &view),
-            None => vec![Change::new("node", Some(node.node), format!("node {} started", node.node))],
-        };
-        for change in changes {
-            state.events.push(state.env.now_ms(), change);
-        }
-        last = Some(summary);
+        observe(state);
     }
+}
+
+/// Records an admin request, which must not precede the start of the node.
+pub(crate) fn record_request(state: &RouterState, message: String) {
+    let is_unobserved = state.events.last.lock().is_none();
+    if is_unobserved {
+        observe(state);
+    }
+
+    state.events.add_request(state.env.now_ms(), message);
+}
+
+/// Records the changes since the last call, or else the start of the node.
+fn observe(state: &RouterState) {
+    let Some(node) = state.node.load_full() else { return };
+    let mut last = state.events.last.lock();
+    let view = node.metadata.view();
+    // An election also adds a log entry.
+    if last.as_ref().is_some_and(|last| last.index == view.index()) {
+        return;
+    }
+
+    let summary = Summary::new(&view, node.metadata.status().leader.map(|leader| leader.node));
+    let changes = match &*last {
+        Some(last) => changes::between(last, &summary, &view),
+        None => vec![Change::new("node", Some(node.node), format!("node {} started", node.node))],
+    };
+    for change in changes {
+        state.events.push(state.env.now_ms(), change);
+    }
+    *last = Some(summary);
 }
 
 #[cfg(test)]

@@ -172,3 +172,16 @@ fn a_preview_predicts_the_rebalance_and_events_report_it() {
         Ok(())
     });
 }
+
+#[test]
+fn the_start_of_a_node_is_its_first_event() {
+    scenario(async |cluster| {
+        cluster.start(1).await;
+        cluster.api(1).post("/admin/quotas", &json!({ "prefix": "/t/", "streams": 1 })).await?.expect(200)?;
+
+        let feed = cluster.api(1).get("/admin/events").await?.expect(200)?.json()?;
+        ensure!(feed["events"][0]["message"] == "node 1 started", "{feed}");
+        ensure!(feed["events"][1]["kind"] == "admin", "{feed}");
+        Ok(())
+    });
+}
