@@ -49,7 +49,12 @@ impl Controller {
         let may_use = view.version() >= V16 && view.policy_settings().can_refuse;
         let is_used = may_use
             && self.evaluate_concurrently(Purpose::DryRun, view, |view, it| view.inputs(it).traffic).await?;
-        Ok(if is_used { self.peers.traffic().await } else { ClusterTraffic::default() })
+        Ok(self.traffic_if(is_used).await)
+    }
+
+    /// Asks the other nodes only if the result is used.
+    pub(crate) async fn traffic_if(&self, is_used: bool) -> ClusterTraffic {
+        if is_used { self.peers.traffic().await } else { ClusterTraffic::default() }
     }
 
     /// Like [`Controller::evaluate_for`], for callers that bound their own concurrency.

@@ -8,7 +8,6 @@ use super::plan::MAX_CONCURRENT_TRANSFERS;
 use crate::planner::{self, Damping, Options, Plan, Step};
 use crate::{Controller, EvaluateError};
 use headwater_node_metadata::{NodeId, Ownership, StreamId, View};
-use headwater_node_peer::ClusterTraffic;
 use headwater_node_policy::Purpose;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -98,7 +97,7 @@ pub(crate) async fn plan_with(
     });
     let (uses_load, uses_traffic) = inputs.await?;
     let busy = if uses_load { controller.peers.busiest().await } else { BTreeMap::new() };
-    let traffic = if uses_traffic { controller.peers.traffic().await } else { ClusterTraffic::default() };
+    let traffic = controller.traffic_if(uses_traffic).await;
 
     let planning = controller.evaluate_concurrently(purpose, view, move |view, placement| {
         let options =

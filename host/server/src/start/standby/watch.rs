@@ -18,7 +18,7 @@ const MAX_SILENT_ROUNDS: u32 = 6;
 /// The same after an answer of a starting process, which answers more often.
 const MAX_SILENT_ROUNDS_OF_START: u32 = 3;
 /// A start that is held or has hung waits this much longer, so that a standby goes first.
-const HELD_EXTRA_ROUNDS: u32 = 2;
+const GIVE_WAY_ROUNDS: u32 = 2;
 /// A fresh start that waits reads the records once in this many rounds.
 const ROUNDS_PER_READ: u64 = 4;
 
@@ -63,7 +63,7 @@ pub(crate) async fn wait(stores: &Stores, settings: &Settings, history: &mut His
         answer: None,
         silent_rounds: 0,
         unserved_rounds: 0,
-        extra_rounds: HELD_EXTRA_ROUNDS,
+        extra_rounds: GIVE_WAY_ROUNDS,
     };
 
     let mut is_failing = false;
@@ -185,7 +185,7 @@ impl Watch<'_> {
         }
         if self.answer.zip(answer).is_some_and(|(last, next)| last.declaration != next.declaration) {
             // Another process has had its turn, so this one goes before that one's restart.
-            self.extra_rounds = HELD_EXTRA_ROUNDS - 1;
+            self.extra_rounds = GIVE_WAY_ROUNDS - 1;
         }
         self.answer = answer;
     }
