@@ -17,7 +17,9 @@ const FENCE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) async fn check(restore: &Restore) -> Result<()> {
     let Restore { env, store, state, .. } = restore;
     let writer = state.sessions().find(|live| state.wal_store(live.session).is_some()).map(|live| live.nonce);
-    let Some(writer) = writer else { return restore.idle_wal_stores().await.map(drop) };
+    // The original cluster would seal the WAL of a retired session too.
+    let Some(writer) = writer else { return Ok(()) };
+
     // Both begin now, because a predecessor that is stopped meanwhile answers only as it exits.
     let idle = pin!(restore.idle_wal_stores());
     let answered = pin!(wait_for_answer(store, writer));

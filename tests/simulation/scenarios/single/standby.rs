@@ -214,6 +214,23 @@ fn a_predecessor_without_its_main_store_leaves_the_wal_store_idle() {
 }
 
 #[test]
+fn a_restore_does_not_observe_the_wal_store_of_a_retired_session() {
+    with_wal_store(async |cluster, first| {
+        first.kill(cluster);
+        let doomed = cluster.new_container(2);
+        doomed.fail_point("start.prepared", "exit");
+        sleep_ms(10_000).await;
+        ensure!(doomed.has_exited());
+
+        let start = Instant::now();
+        let _next = cluster.deploy(3).await?;
+        ensure!(start.elapsed() < Duration::from_secs(2), "{:?}", start.elapsed());
+        ensure!(cluster.read(3, "/a").await == "1");
+        Ok(())
+    });
+}
+
+#[test]
 fn failed_restores_with_a_wal_store_look_like_neither_a_writer_nor_a_standby() {
     with_wal_store(async |cluster, first| {
         first.kill(cluster);
