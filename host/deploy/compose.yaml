@@ -15,7 +15,8 @@ x-node: &node
   mem_limit: 1g
   read_only: true
   # The group of the credentials. In a rootless engine, it appears as `root`.
-  group_add: ["${CREDENTIALS_GID:-65532}", root]
+  # Docker cannot find that name after the number 0, so the name comes first.
+  group_add: [root, "${CREDENTIALS_GID:-65532}"]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   depends_on:

@@ -612,7 +612,7 @@ fn only_the_owner_and_the_group_can_read_the_credentials_of_a_node() {
 
         let file = parse_yaml(&fs::read_to_string(format!("{DEPLOY}/compose.yaml"))?).await?;
         let groups = &file[0]["services"]["node1"]["group_add"];
-        ensure!(text(&groups[0]).starts_with("${CREDENTIALS_GID"), "{groups}");
+        ensure!(text(&groups[0]) == "root" && text(&groups[1]).starts_with("${CREDENTIALS_GID"), "{groups}");
         Ok(())
     });
 }
