@@ -111,6 +111,12 @@ impl World {
         self.machine(name).disk.crash(false);
     }
 
+    /// Simulates a process that exits: its connections deliver what it has sent, and close in a reproducible order.
+    /// Dropping its runtime would close them in the order of tokio's task ids, which all simulations share.
+    pub fn exit(&self, name: &str) {
+        self.inner.net.exit(name);
+    }
+
     /// Sets a machine's clock offsets.
     pub fn set_offsets(&self, name: &str, offsets: Offsets) {
         *self.machine(name).offsets.lock() = offsets;

@@ -249,11 +249,14 @@ impl Cluster {
         let stop = Arc::new(Notify::new());
         let (stopped, state) = (stop.clone(), process.state.clone());
         let settings = self.settings(config);
+        let world = self.world.clone();
+        let host = machine.clone();
         let started = process.spawn(async move {
             let node = headwater_node_server::start(settings, env, Some(stores)).await?;
             let parts = node.parts().clone();
             let exit = tokio::spawn(async move {
                 let exit = node.run(stopped.notified_owned()).await;
+                world.exit(&host);
                 state.exit();
                 exit
             });

@@ -7,10 +7,12 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::futures::OwnedNotified;
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::AbortHandle;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -46,6 +48,8 @@ struct State {
     ports: u16,
     /// The current process of each machine. After a crash, earlier ones cannot use the network.
     processes: BTreeMap<String, u64>,
+    /// Notified whenever a machine's process exits.
+    exits: BTreeMap<String, Arc<Notify>>,
 }
 
 #[derive(Clone)]
@@ -87,6 +91,10 @@ impl SimNet {
         state.abort(|a, b| a == name || b == name);
     }
 
+    pub(super) fn exit(&self, name: &str) {
+        self.state.lock().exit(name).notify_waiters();
+    }
+
     pub(super) fn reset(&self, x: &str, y: &str) {
         self.state.lock().abort(|a, b| (a == x && b == y) || (a == y && b == x));
     }
@@ -113,6 +121,10 @@ impl State {
         self.links
             .entry((from.to_owned(), to.to_owned()))
             .or_insert_with(|| watch::channel(Link::default()).0)
+    }
+
+    fn exit(&mut self, name: &str) -> Arc<Notify> {
+        self.exits.entry(name.to_owned()).or_default().clone()
     }
 
     fn abort(&mut self, which: impl Fn(&str, &str) -> bool) {
@@ -149,11 +161,19 @@ async fn pump(
     mut to: WriteHalf<DuplexStream>,
     mut link: watch::Receiver<Link>,
     mut opened_on: watch::Receiver<Link>,
+    sender_exit: OwnedNotified,
 ) {
+    let mut sender_exit = pin!(sender_exit);
     let mut buffer = Vec::with_capacity(64 << 10);
     loop {
         buffer.clear();
-        let Ok(n) = from.read_buf(&mut buffer).await else { return };
+        let read = tokio::select! {
+            biased;
+            read = from.read_buf(&mut buffer) => read,
+            () = &mut sender_exit => Ok(0),
+        };
+        let Ok(n) = read else { return };
+
         if opened_on.wait_for(|link| link.firewall != Firewall::Drop).await.is_err() {
             return;
         }
@@ -247,8 +267,17 @@ impl Net for SimHost {
                     their_write,
                     out.clone(),
                     out.clone(),
+                    state.exit(local).notified_owned(),
                 ),
-                pump(timeline.clone(), format!("{remote}:{port} > {local}"), their_read, my_write, back, out),
+                pump(
+                    timeline.clone(),
+                    format!("{remote}:{port} > {local}"),
+                    their_read,
+                    my_write,
+                    back,
+                    out,
+                    state.exit(&remote).notified_owned(),
+                ),
             ] {
                 state.pumps.push((local.clone(), remote.clone(), timeline.spawn(pump)));
             }
