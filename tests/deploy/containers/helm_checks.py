@@ -153,7 +153,7 @@ def upgrade(namespace: Namespace) -> None:
     changes = {"host/deploy/helm": "previous/host/deploy/helm", **image_values(image)}
     with producing(install_release(namespace, changes)):
         volumes = namespace.record_volumes()
-        namespace.follow("image.tag=0.2.0", {"0.2.0": trial.image.rsplit(":", 1)[1]})
+        namespace.follow("image.tag=0.3.0", {"0.3.0": trial.image.rsplit(":", 1)[1]})
         wait_healthy(namespace)
 
         images = {pod["spec"]["containers"][0]["image"] for pod in namespace.get("pods", "-l", NODES)["items"]}
