@@ -26,8 +26,10 @@ pub const V21: u32 = 21;
 /// Gives a stream new offsets at its first open after a restore, exempts a copy from all defaults, and leaves
 /// room for the policies of dry runs.
 pub const V22: u32 = 22;
+/// Gives streams new offsets when all nodes have restarted together.
+pub const V23: u32 = 23;
 /// The newest version that this build supports.
-pub const LATEST: u32 = V22;
+pub const LATEST: u32 = V23;
 
 /// Whether this build can read and write `version`.
 pub const fn is_supported(version: u32) -> bool {
