@@ -35,6 +35,11 @@ fn calls_keep_their_order() -> Result<()> {
 }
 
 #[test]
+fn copies_and_lost_responses_lose_and_double_nothing() -> Result<()> {
+    pytest("test_accidents.py")
+}
+
+#[test]
 fn keeps_the_contract() -> Result<()> {
     pytest("test_contract.py")
 }

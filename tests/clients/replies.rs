@@ -63,6 +63,16 @@ fn the_client_reads_through_the_connection_pool_of_node() {
 }
 
 #[test]
+fn the_client_leaves_a_silent_node_that_offers_http2() {
+    run(check("replies/tls.js", &[]));
+}
+
+#[test]
+fn copies_and_lost_responses_lose_and_double_nothing() {
+    run(check("replies/accidents.js", &[]));
+}
+
+#[test]
 fn batches_survive_proxies_and_freezes() {
     run(check("replies/batches.js", &[]));
 }

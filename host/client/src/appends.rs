@@ -197,9 +197,14 @@ impl<'a> Group<'a> {
         request.header(header::CONTENT_TYPE, "application/x-ndjson")?;
         request.body = body.into();
         match session.send(&request).await {
-            Ok(response) => Ok(self.split(&response, &path)),
+            Ok(response) => {
+                session.batch_route.lock().clone_from(&path);
+                Ok(self.split(&response, &path))
+            }
+            // If the proxy has the route, its 404 stands for a 502, and the appends may have been stored.
+            Err(error) if error.is_unrouted() && *session.batch_route.lock() != path => Ok(Vec::new()),
             // Only a refusal shows that nothing was stored.
-            Err(error) if matches!(error.status(), Some(300..=407 | 409..=428 | 501)) => {
+            Err(error) if error.is_refusal() => {
                 if !matches!(error.status(), Some(401 | 404)) {
                     session.report_fallback(error);
                 }
@@ -291,14 +296,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_proxys_404_to_a_batch_is_not_retried() {
+    async fn after_a_proxys_404_appends_go_alone_only_if_the_route_has_not_worked() {
         let results = r#"{"index":0,"status":204,"headers":{"stream-next-offset":"1"}}
             {"index":1,"status":204,"headers":{"stream-next-offset":"1"}}"#;
         let first = format!("200 OK\r\naccess-control-expose-headers: headwater-owner\r\n\r\n{results}");
         let script = [first.as_str(), "404 Not Found", STORED, STORED];
-        let (results, paths) = send(&["/a", "/b", "/a", "/b"], &script).await;
+        let (results, paths) = send(&["/t/a", "/t/b", "/t/a", "/b"], &script).await;
         assert!(results.iter().all(Result::is_ok));
-        assert_eq!(paths, ["/__ds/appends", "/__ds/appends", "/a", "/b"]);
+        assert_eq!(paths, ["/t/__ds/appends", "/__ds/appends", "/t/a", "/b"]);
+
+        let (results, paths) = send(&["/a", "/b", "/a", "/b"], &script).await;
+        assert_eq!(results[2..], [Err(Unavailable), Err(Unavailable)]);
+        assert_eq!(paths, ["/__ds/appends", "/__ds/appends"]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -12,6 +12,7 @@ use crate::token::{Token, bearer};
 use crate::transport::Transport;
 use crate::{Batch, Error, ListOptions, Page, Result, Stream, UsagePage, list, usage};
 use headwater_node_env::Env;
+use parking_lot::Mutex;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -232,6 +233,7 @@ impl Builder {
             reconnect_timeout: self.reconnect_timeout,
             on_retry: self.on_retry,
             has_reported_fallback: AtomicBool::new(false),
+            batch_route: Mutex::default(),
             request_id: self.request_id,
             env,
         };

@@ -67,7 +67,9 @@ impl Stream {
     ///
     /// The first close wins, so the result can have another reason.
     pub async fn close_with(&self, reason: Option<CloseReason>) -> Result<Closure> {
-        self.send_close(self.post(&self.path), reason).await
+        // Otherwise a retry could close a later stream of the same name.
+        let stream = self.pinned_now().await?;
+        stream.send_close(stream.post(&stream.path), reason).await
     }
 
     /// Closes the copy of a stream, for which any reason is allowed.
@@ -195,7 +197,7 @@ mod tests {
     async fn a_close_is_retried_and_keeps_an_unknown_reason() {
         let network = Network::new();
         let closed = format!("{STORED}\r\nstream-closed: true\r\nheadwater-close-reason: later");
-        network.serve("a", &[BREAK, &closed]).await;
+        network.serve("a", &[STORED, BREAK, &closed]).await;
         let closure = stream(network.client()).close_with(Some(CloseReason::Stopped)).await.unwrap();
         assert_eq!(closure.reason, Some(CloseReason::Other("later".to_owned())));
     }

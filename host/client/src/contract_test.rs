@@ -65,7 +65,7 @@ fn check_outcome(name: &str, result: &Result<Value>, expected: &Value) {
         Err(error) => error,
     };
     let kind = match expected["code"].as_str() {
-        Some("not-found") => ErrorKind::NotFound,
+        Some("not-found" | "deleted") => ErrorKind::NotFound,
         Some("closed") => ErrorKind::Closed,
         Some("rate-limited") => ErrorKind::TooManyRequests,
         Some("token-invalid") => ErrorKind::Unauthorized,

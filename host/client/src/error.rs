@@ -105,6 +105,11 @@ impl Error {
         self.kind == ErrorKind::Unavailable && self.status == Some(404)
     }
 
+    /// Whether the status shows that the request had no effect, and that a retry would not help.
+    pub(crate) fn is_refusal(&self) -> bool {
+        matches!(self.status, Some(300..=407 | 409..=428 | 501)) && !self.is_unrouted()
+    }
+
     /// The cause.
     pub fn kind(&self) -> ErrorKind {
         self.kind

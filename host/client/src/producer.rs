@@ -44,8 +44,7 @@ impl Producer {
             max_queued: MAX_QUEUED,
         };
         let is_named = name.is_some();
-        let (id, epoch) =
-            name.unwrap_or_else(|| (format!("headwater-{:032x}", stream.session.env.entropy.u128()), 0));
+        let (id, epoch) = name.unwrap_or_default();
         tokio::spawn(
             Sender { state: producer.state.clone(), stream, content_type, id, epoch, is_named }.run(),
         );
@@ -150,12 +149,17 @@ struct Sender {
 }
 
 impl Sender {
-    async fn run(self) {
+    async fn run(mut self) {
         for seq in 0.. {
             wait(&self.state, |state| !state.queue.is_empty() || state.dropped).await;
             let mut next = None;
             self.state.send_modify(|state| next = state.queue.pop_front());
             let Some(batch) = next else { return };
+            if seq == 0 && !self.is_named {
+                // Drawn only now, so that earlier copies of the process are different producers.
+                self.id = format!("headwater-{:032x}", self.stream.session.env.entropy.u128());
+            }
+
             let records = batch.records;
             match self.append(batch, seq).await {
                 Ok(offset) => self.state.send_modify(|state| {
@@ -177,9 +181,15 @@ impl Sender {
         let response = self.stream.session.send(&request).await?;
         // The server would silently drop the records of a producer that restarts with its old epoch.
         let is_behind = response.header(&PRODUCER_SEQ).and_then(|it| it.parse::<u64>().ok()) > Some(seq);
-        if self.is_named && response.status == StatusCode::NO_CONTENT && (is_behind || !response.repeated) {
+        let is_duplicate = response.status == StatusCode::NO_CONTENT;
+        if self.is_named && is_duplicate && (is_behind || !response.repeated) {
             let message = format!("producer `{}` has already used epoch {}", self.id, self.epoch);
             return Err(Error::new(ErrorKind::Fenced, message).hint("start it with a higher epoch"));
+        }
+        if is_behind {
+            let message =
+                format!("cannot append to {}: a copy of this process uses the producer", self.stream.path);
+            return Err(Error::new(ErrorKind::Fenced, message).hint("start a new producer"));
         }
         response.next_offset()
     }

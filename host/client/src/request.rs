@@ -32,7 +32,7 @@ pub struct Request<'a> {
 impl<'a> Request<'a> {
     pub fn new(method: Method, path: &'a str) -> Request<'a> {
         Request {
-            // A delete that timed out may have taken effect, and its retry would report 404.
+            // A delete that timed out may have taken effect, and its retry could remove a successor.
             idempotent: matches!(method, Method::GET | Method::HEAD | Method::PUT),
             method,
             path,

@@ -8,8 +8,8 @@ use http::{Method, header};
 
 pub fn is_retryable(request: &Request<'_>, result: &Result<Response>) -> bool {
     match result {
-        // An append may have been stored, because nginx turns a 502 into a 404 if it lacks its error page.
-        Ok(response) if response.is_unrouted => request.idempotent || request.method == Method::DELETE,
+        // The request may have had its effect, because nginx turns a 502 into a 404 if it lacks its error page.
+        Ok(response) if response.is_unrouted => request.idempotent,
         Ok(response) => match response.status.as_u16() {
             // Without `Retry-After`, the limit is not one that passes soon.
             429 => response.headers.contains_key(header::RETRY_AFTER),

@@ -11,6 +11,7 @@ use crate::transport::Transport;
 use crate::{Error, ErrorKind, Result};
 use headwater_node_env::{Backoff, BoxFuture, Env};
 use http::{HeaderValue, StatusCode};
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -32,6 +33,8 @@ pub struct Session {
     pub reconnect_timeout: Duration,
     pub on_retry: Option<RetryObserver>,
     pub has_reported_fallback: AtomicBool,
+    /// The path of the last batch that reached a node.
+    pub batch_route: Mutex<String>,
     /// The request ID of all requests. By default, each has its own.
     pub request_id: Option<u64>,
 }

@@ -1,7 +1,7 @@
 //! Redirects, retries, tails and producers against scripted servers, on simulated time.
 
 use crate::mock::{BREAK, HANG, Network, STORED, stream};
-use crate::{Client, ErrorKind, NOW, START};
+use crate::{Client, CreateOptions, ErrorKind, Expiry, NOW, START};
 use std::time::Duration;
 
 const TO_B: &str = "307 Moved\r\nlocation: http://b/s\r\nheadwater-owner: 2";
@@ -39,7 +39,7 @@ async fn a_proxys_404_is_an_outage_once_the_address_is_known() {
     let data = format!("{STORED}\r\n\r\nx");
     let missing = "404 Not Found\r\nx-request-id: 1\r\ncross-origin-resource-policy: cross-origin";
     let network = Network::new();
-    network.serve("a", &[proxy, &node, proxy, &node, proxy, &data, proxy, missing]).await;
+    network.serve("a", &[proxy, &node, proxy, &node, proxy, &data, proxy, proxy, missing]).await;
     let stream = stream(network.client());
 
     assert_eq!(stream.head().await.unwrap_err().kind(), ErrorKind::NotFound);
@@ -47,6 +47,7 @@ async fn a_proxys_404_is_an_outage_once_the_address_is_known() {
     stream.head().await.unwrap();
     assert_eq!(stream.tail(START).await.unwrap().next().await.unwrap().unwrap().data, "x");
     assert_eq!(stream.append("x").await.unwrap_err().kind(), ErrorKind::Unavailable);
+    assert_eq!(stream.delete().await.unwrap_err().kind(), ErrorKind::Unavailable);
     assert_eq!(stream.head().await.unwrap_err().kind(), ErrorKind::NotFound);
 }
 
@@ -206,6 +207,36 @@ async fn stalled_producer_blocks_callers_and_then_fails() {
     assert_eq!((accepted, producer.stored()), (6, 1));
     assert_eq!(producer.flush().await.unwrap_err().kind(), ErrorKind::Unreachable);
     assert_eq!(producer.failed().await.kind(), ErrorKind::Unreachable);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_producer_stops_if_a_copy_of_its_process_is_ahead() {
+    let network = Network::new();
+    let duplicate = |seq: u64| format!("204 No Content\r\nstream-next-offset: 1\r\nproducer-seq: {seq}");
+    network.serve("a", &[&duplicate(0), &duplicate(2)]).await;
+    let producer = stream(network.client()).producer().await.unwrap();
+
+    producer.send("repeated by a proxy").await.unwrap();
+    producer.flush().await.unwrap();
+    producer.send("dropped by the server").await.unwrap();
+    assert_eq!(producer.flush().await.unwrap_err().kind(), ErrorKind::Fenced);
+    assert_eq!(producer.stored(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_copy_may_have_a_ttl_of_zero() {
+    let network = Network::new();
+    let source = format!("{STORED}\r\ncontent-type: text/plain\r\nstream-ttl: 0");
+    let requests = network.serve("a", &[&source, STORED]).await;
+    let stream = stream(network.client());
+
+    let error = stream.create_with("text/plain", Expiry::Ttl(0)).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");
+    assert!(requests.all().is_empty());
+
+    let options = CreateOptions::copy_of(&stream.head().await.unwrap());
+    stream.create_with_options("text/plain", options).await.unwrap();
+    assert!(requests.all()[1].contains("stream-ttl: 0\r\n"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -33,7 +33,7 @@ pub enum Expiry {
     /// Never.
     #[default]
     Never,
-    /// After it has been idle for this many seconds.
+    /// After it has been idle for this many seconds, at least 1.
     Ttl(u64),
     /// At an RFC 3339 time, such as `2030-01-31T12:00:00Z`.
     At(String),
@@ -149,6 +149,22 @@ impl Stream {
         Stream { tag: Some(Arc::default()), ..self }
     }
 
+    /// Returns a handle that is pinned to the stream that has the name now, if the server reveals its tag.
+    pub(crate) async fn pinned_now(&self) -> Result<Stream> {
+        if self.tag.is_some() {
+            return Ok(self.clone());
+        }
+
+        let stream = self.clone().pinned();
+        match self.session.send(&Request::new(Method::HEAD, &self.path)).await {
+            Ok(response) => stream.pin_to(&response),
+            // The caller's own request may be allowed, and otherwise gets an error with a body.
+            Err(error) if error.is_refusal() => {}
+            Err(error) => return Err(error),
+        }
+        Ok(stream)
+    }
+
     fn pin_to(&self, response: &Response) {
         if let Some((tag, found)) = self.tag.as_ref().zip(response.headers.get(STREAM_TAG)) {
             tag.get_or_init(|| found.clone());
@@ -187,17 +203,21 @@ impl Stream {
 
     /// Like [`Stream::create`], with options.
     pub async fn create_with_options(&self, content_type: &str, options: CreateOptions) -> Result<bool> {
-        Ok(self.try_create(content_type, options).await? == Some(true))
+        Ok(self.try_create(content_type, options).await?.0)
     }
 
-    /// Like [`Stream::create_with_options`], but returns `None` if the stream exists after an attempt that may have
-    /// created it.
+    /// Like [`Stream::create_with_options`], but also returns the content type as the first create has spelled it.
     #[doc(hidden)]
-    pub async fn try_create(&self, content_type: &str, options: CreateOptions) -> Result<Option<bool>> {
+    pub async fn try_create(&self, content_type: &str, options: CreateOptions) -> Result<(bool, String)> {
         let mut request = Request::new(Method::PUT, &self.path);
         request.header(header::CONTENT_TYPE, content_type)?;
         match options.expiry {
             Expiry::Never => {}
+            // A copy has the settings of its source, whatever they are.
+            Expiry::Ttl(0) if !options.is_copy => {
+                let message = format!("cannot create {}: a TTL of 0 would delete it at once", self.path);
+                return Err(Error::input(message).hint("for no TTL, use `Expiry::Never`"));
+            }
             Expiry::Ttl(seconds) => request.header(TTL, &seconds.to_string())?,
             Expiry::At(time) => request.header(EXPIRES_AT, &time)?,
         }
@@ -222,8 +242,8 @@ impl Stream {
 
         self.pin_to(&response);
         *self.content_type.lock() = Some(content_type.to_owned());
-        let is_new = response.status == StatusCode::CREATED;
-        Ok((is_new || !response.repeated).then_some(is_new))
+        let stored_type = response.header(&header::CONTENT_TYPE).unwrap_or_default();
+        Ok((response.status == StatusCode::CREATED, stored_type.to_owned()))
     }
 
     /// Returns the stream's metadata.

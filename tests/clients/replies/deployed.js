@@ -84,7 +84,7 @@ async function checkCommands() {
     proxy.replace(async () => {
       write(3, 20)
       deleting = streams.delete("/old")
-      await proxy.refuses("DELETE", "/old")
+      await proxy.refuses("HEAD", "/old")
       for (const name of ["/job", "/lines"]) {
         for (const method of ["GET", "POST"]) await proxy.refuses(method, name)
       }

@@ -1,17 +1,15 @@
 """Stores a client's appends to each stream in the order of their calls, with one request in flight."""
 
 import asyncio
-import itertools
-import os
-import uuid
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from functools import partial
 
 from . import _protocol as protocol
-from ._connection import Request, is_outage
-from ._errors import HeadwaterError
+from ._connection import Request, is_temporary
+from ._epochs import Epochs
+from ._errors import HeadwaterError, outcome_unknown
 from ._pacer import wake
 from ._sender import Sender
 
@@ -55,9 +53,7 @@ class Appends:
         self._sender = sender
         self._shares = shares
         self._queues: dict[str, _Queue] = {}
-        # One id serves all appends, because a stream accepts only 10,000 of them in an hour.
-        self._producer = str(uuid.uuid4())
-        self._epochs = itertools.count()
+        self._epochs = Epochs()
 
     async def add(self, path: str, message: bytes) -> None:
         queue = self._queue_of(path)
@@ -135,7 +131,7 @@ class Appends:
             await self._send(group.path, calls)
         except Exception as error:  # noqa: BLE001
             _fail(calls, error)
-            if isinstance(error, HeadwaterError) and _is_temporary(error):
+            if isinstance(error, HeadwaterError) and is_temporary(error):
                 queue.outages += 1
                 queue.outage = error
                 queue.open = None
@@ -164,12 +160,20 @@ class Appends:
         await self._send(path, calls[middle:])
 
     async def _request(self, path: str, messages: list[bytes]) -> None:
-        # A forked process inherits the id, and its appends must not count as duplicates.
-        producer = f"{self._producer}-{os.getpid()}"
+        producer, epoch = self._epochs.next()
         # Every stream accepts the sequence number 0 in a new epoch, and then refuses an earlier request that is late.
-        headers = protocol.producer_headers(producer, next(self._epochs), 0)
+        headers = protocol.producer_headers(producer, epoch, 0)
         request = Request(f"append to {path}", "POST", path, headers, body=protocol.batch_body(messages))
-        protocol.check_appended(request.action, await self._sender.send(request))
+        try:
+            response = await self._sender.send(request)
+        except HeadwaterError as error:
+            if error.code == "producer-fenced":
+                self._epochs.abandon(producer)
+            # The parts of a split would have new epochs, and so could be stored a second time.
+            if request.has_unknown_outcome and _may_concern_one_message(error):
+                raise outcome_unknown(error, "read the stream before you append the message again") from error
+            raise
+        protocol.check_appended(request.action, response)
 
 
 async def _wait_for(*steps: asyncio.Future[None] | None) -> None:
@@ -196,8 +200,6 @@ def _cancel_rest(queue: _Queue, group: _Group, task: asyncio.Future[None]) -> No
 
 def _may_concern_one_message(error: HeadwaterError) -> bool:
     """A proxy or a policy may limit the size too, and a firewall may object to the content."""
+    if error.code == "outcome-unknown":
+        return False
     return error.status == 413 or error.code in ("invalid-body", "http-400", "http-403")
-
-
-def _is_temporary(error: HeadwaterError) -> bool:
-    return error.code in ("unreachable", "http-404") or error.status == 429 or is_outage(error.status or 0)

@@ -1,7 +1,6 @@
 """Runs an asynchronous client on an event loop in a thread, for callers that block."""
 
 import asyncio
-import os
 import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -10,6 +9,7 @@ from typing import Any, ParamSpec, TypeVar
 from ._client import AsyncHeadwater
 from ._greenlets import isolate
 from ._logs import THREAD_NAME, quiet
+from ._process import current_process
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -18,7 +18,7 @@ T = TypeVar("T")
 class Background:
     def __init__(self, client: AsyncHeadwater) -> None:
         self.client = client
-        self.pid = os.getpid()
+        self.process = current_process()
         with quiet():
             self._loop = asyncio.new_event_loop()
         self._loop.set_default_executor(_ThreadPerCall())
@@ -46,7 +46,7 @@ class Background:
 
     def close(self) -> None:
         # A forked process has neither the thread nor the right to use its parent's connections.
-        if self.pid != os.getpid():
+        if self.process != current_process():
             return
         with self._lock:
             if not self._is_closed:

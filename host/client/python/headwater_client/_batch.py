@@ -73,6 +73,8 @@ def decode(line: bytes) -> tuple[int, httpx.Response]:
     headers = result.get("headers", {})
     if not isinstance(index, int) or index < 0 or not isinstance(status, int):
         raise ValueError("invalid result of a batch: expected an index and a status")
-    if "stream-closed" not in headers and (status == 204 or (status == 200 and "producer-seq" in headers)):
+    # A 204 with a producer's number is a duplicate, which its writer checks.
+    is_stored = status == (200 if "producer-seq" in headers else 204)
+    if is_stored and "stream-closed" not in headers:
         return index, ACKNOWLEDGED
     return index, httpx.Response(status, headers=headers, json=result.get("problem"))

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextvars
-import os
 import threading
 import weakref
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
@@ -19,6 +18,7 @@ from ._client import AsyncHeadwater
 from ._errors import HeadwaterError, invalid_argument
 from ._events import Batch
 from ._logs import logger
+from ._process import current_process
 from ._protocol import stream_path
 from ._reader import AsyncReader, Position
 from ._relay import Relay, Source
@@ -130,7 +130,7 @@ class Headwater:
         background.run(background.client.append(name, message))
 
     def delete(self, name: str) -> None:
-        """Deletes a stream, unless it is already gone."""
+        """Deletes a stream, unless it is already gone. A retry never deletes a later stream of the same name."""
         background = self._background()
         background.run(background.client.delete(name))
 
@@ -153,7 +153,7 @@ class Headwater:
 
     def _background(self) -> Background:
         with self._lock:
-            if self._running is None or self._running.pid != os.getpid():
+            if self._running is None or self._running.process != current_process():
                 self._running = Background(self._unused_client or self._new_client())
                 self._unused_client = None
                 # Also runs when the interpreter exits.

@@ -10,7 +10,7 @@ import httpx
 
 from . import _protocol as protocol
 from ._appends import Appends
-from ._connection import Connection, Request, TokenFunction
+from ._connection import Connection, Request, TokenFunction, is_temporary
 from ._errors import HeadwaterError, bad_response, invalid_argument, is_unrouted, not_routed
 from ._reader import AsyncReader
 from ._sender import DEFAULT_DELAY, Sender
@@ -104,6 +104,7 @@ class AsyncHeadwater:
         request = Request(f"stop {path}", "POST", path, protocol.close_headers("stopped"))
         await _let_earlier_tasks_start(AsyncHeadwater.stop)
         async with self._appends.between(path):
+            request.headers |= protocol.tag_condition(await self._current_tag(request))
             response = await self._connection.send(request)
         reason = protocol.close_reason(response)
         if reason is None:
@@ -127,7 +128,7 @@ class AsyncHeadwater:
         await self._appends.add(path, protocol.encode(f"append to {path}", message))
 
     async def delete(self, name: str) -> None:
-        """Deletes a stream, unless it is already gone."""
+        """Deletes a stream, unless it is already gone. A retry never deletes a later stream of the same name."""
         path = protocol.stream_path(name)
         request = Request(f"delete {path}", "DELETE", path)
         # From a URL that has identified itself, it is retried instead.
@@ -135,6 +136,9 @@ class AsyncHeadwater:
         await _let_earlier_tasks_start(AsyncHeadwater.delete)
         try:
             async with self._appends.between(path):
+                tag = await self._current_tag(request)
+                request.headers |= protocol.tag_condition(tag)
+                request.is_repeatable = tag is not None
                 response = await self._connection.send(request)
         except HeadwaterError as error:
             if error.code in ("not-found", "deleted"):
@@ -145,6 +149,17 @@ class AsyncHeadwater:
             raise not_routed(request.action)
         if response.status_code != 204:
             raise bad_response(request.action, response)
+
+    async def _current_tag(self, request: Request) -> str | None:
+        """Returns `None` if the stream is missing, the token may not inspect it, or the server has no tags."""
+        try:
+            response = await self._connection.send(Request(request.action, "HEAD", request.path))
+        except HeadwaterError as error:
+            if error.status is None or is_temporary(error):
+                raise
+            return None
+        tag: str | None = response.headers.get(protocol.STREAM_TAG)
+        return tag
 
     async def list(self, prefix: str, *, order: Literal["asc", "desc"] = "asc") -> AsyncIterator[StreamInfo]:
         """Yields the streams whose names begin with `prefix`, in the order of their names."""

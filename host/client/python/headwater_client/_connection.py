@@ -1,4 +1,4 @@
-"""Sends requests, with the token, the choice of a node and retries. Every request must be safe to repeat."""
+"""Sends requests, with the token, the choice of a node and retries."""
 
 import asyncio
 import inspect
@@ -12,7 +12,16 @@ from email.utils import mktime_tz, parsedate_tz
 import httpx
 
 from ._direct import Direct, may_need_proxy
-from ._errors import HeadwaterError, has_mark, invalid_argument, is_problem, not_routed, refusal, unreachable
+from ._errors import (
+    HeadwaterError,
+    has_mark,
+    invalid_argument,
+    is_problem,
+    not_routed,
+    outcome_unknown,
+    refusal,
+    unreachable,
+)
 from ._logs import quiet
 from ._pool import Pool
 from ._protocol import CLOSE_AFTER, CLOSE_REASON, base_url
@@ -46,6 +55,16 @@ class Request:
     """Selects the refusals that the caller handles, which are returned instead of raised."""
     is_live: bool = False
     """The body of a successful response is left for the caller, who must then call `Connection.finish`."""
+    is_repeatable: bool = True
+    """Whether it is safe to send again after an attempt that may have had its effect."""
+    has_unknown_outcome: bool = False
+    """Set once there has been such an attempt."""
+
+    def record_unknown_outcome(self, error: HeadwaterError) -> None:
+        """Raises unless the request may be sent again."""
+        self.has_unknown_outcome = True
+        if not self.is_repeatable:
+            raise outcome_unknown(error, "repeat the call only if no other stream can have the name") from error
 
 
 @dataclass(slots=True)
@@ -175,6 +194,10 @@ class Connection:
             return False
         return response.extensions.get("headwater_node") in self._identified
 
+    def leaves_outcome_unknown(self, response: httpx.Response) -> bool:
+        """Even a node's 503 can follow a proxy's attempt on another node."""
+        return is_outage(response.status_code) or self.is_proxys_404(response)
+
     def error_of(self, action: str, response: httpx.Response) -> HeadwaterError:
         return not_routed(action) if self.is_proxys_404(response) else refusal(action, response)
 
@@ -205,8 +228,9 @@ class Connection:
                 has_renewed = True
             elif status == 429:
                 await backoff.wait(error, _retry_after(response))
-            elif is_outage(status) or self.is_proxys_404(response):
+            elif self.leaves_outcome_unknown(response):
                 self.leave(attempt.url)
+                request.record_unknown_outcome(error)
                 await backoff.wait(error, _retry_after(response))
             else:
                 raise error
@@ -263,7 +287,9 @@ class Connection:
                 return Attempt(url, token, response)
             # httpx wraps an error of TLS only during the handshake.
             except (httpx.RequestError, ssl.SSLError) as cause:
-                await backoff.wait(self.broken(request, url, cause))
+                error = self.broken(request, url, cause)
+                request.record_unknown_outcome(error)
+                await backoff.wait(error)
 
     def _identify(self, url: str, response: httpx.Response) -> None:
         response.extensions["headwater_node"] = url
@@ -317,6 +343,10 @@ async def _send_with_connect_timeout(http: httpx.AsyncClient, message: httpx.Req
 
 def is_outage(status: int) -> bool:
     return status == 408 or (status >= 500 and status not in (501, 507))
+
+
+def is_temporary(error: HeadwaterError) -> bool:
+    return error.code in ("unreachable", "http-404") or error.status == 429 or is_outage(error.status or 0)
 
 
 def _headers(request: Request, token: str) -> dict[str, str]:

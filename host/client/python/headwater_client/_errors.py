@@ -29,6 +29,11 @@ def unreachable(action: str, url: str, cause: str) -> HeadwaterError:
     return HeadwaterError(f"cannot {action}: no complete response from {url}: {cause}", "unreachable")
 
 
+def outcome_unknown(cause: HeadwaterError, remedy: str) -> HeadwaterError:
+    """For a request that is not sent again, because one of its attempts may have had its effect."""
+    return HeadwaterError(f"{cause}; an attempt may have taken effect, so {remedy}", "outcome-unknown", cause.status)
+
+
 def bad_response(action: str, response: httpx.Response) -> HeadwaterError:
     cause = "the response is not that of a JSON stream; check the server's URL and the stream's content type"
     return HeadwaterError(f"cannot {action}: {cause}", "bad-response", response.status_code)

@@ -2,6 +2,8 @@
 
 import json
 import re
+import time
+import uuid
 from datetime import datetime
 from typing import Any, cast
 from urllib.parse import quote, unquote, unquote_to_bytes
@@ -102,12 +104,24 @@ def create_headers(close_after: int | None, ttl: int | None, expires_at: datetim
     if close_after is not None:
         headers[CLOSE_AFTER] = str(close_after)
     if ttl is not None:
+        if str(ttl) == "0":
+            raise invalid_argument("invalid `ttl`: 0 would delete the stream at once; for no TTL, pass `None`")
         headers["Stream-TTL"] = str(ttl)
     if expires_at is not None:
         if expires_at.utcoffset() is None:
             raise invalid_argument("invalid `expires_at`: it has no time zone; use for example `datetime.now(UTC)`")
         headers["Stream-Expires-At"] = expires_at.isoformat(timespec="milliseconds")
     return headers
+
+
+def new_producer_id() -> str:
+    """Has the time too, because copies of a virtual machine may share the state of their random generator."""
+    return f"{uuid.uuid4().hex}-{time.perf_counter_ns() // 1000}"
+
+
+def tag_condition(tag: str | None) -> dict[str, str]:
+    """The headers that keep a request, and each retry of it, from reaching a later stream of the same name."""
+    return {} if tag is None else {"If-Match": tag}
 
 
 def producer_headers(producer: str, epoch: int, sequence: int) -> dict[str, str]:
@@ -125,6 +139,12 @@ def close_reason(response: httpx.Response, default: Reason = "completed") -> Rea
     if "Stream-Closed" not in response.headers:
         return None
     return cast(Reason, response.headers.get(CLOSE_REASON, default))
+
+
+def is_behind(sequence: int, response: httpx.Response) -> bool:
+    """Whether the stream has a later number of the producer, which only a copy of this process can have sent."""
+    latest = response.headers.get("Producer-Seq", "")
+    return latest.isdecimal() and int(latest) > sequence
 
 
 def check_appended(action: str, response: httpx.Response) -> None:

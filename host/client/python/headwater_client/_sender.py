@@ -16,7 +16,7 @@ from typing import Literal
 import httpx
 
 from . import _batch as batch
-from ._connection import Attempt, Backoff, Connection, Request, is_outage
+from ._connection import Attempt, Backoff, Connection, Request
 from ._direct import NETWORK_ERRORS
 from ._errors import HeadwaterError, bad_response, invalid_argument
 from ._logs import quiet, warn
@@ -42,6 +42,8 @@ class _Entry:
     stream: str
     done: asyncio.Future[None]
     attempt: Attempt | None = None
+    is_in_doubt: bool = False
+    """Whether its batch was sent and not refused."""
 
 
 @dataclass(slots=True)
@@ -136,6 +138,7 @@ class Sender:
         self._queue.append(entry)
         await entry.done
         if entry.attempt is None:
+            request.has_unknown_outcome |= entry.is_in_doubt
             return await self._send_alone(stream, request, backoff)
 
         response = entry.attempt.response
@@ -213,10 +216,14 @@ class Sender:
 
     async def _exchange(self, entries: list[_Entry], token: str) -> _Failure | None:
         url = self._connection.url
+        for entry in entries:
+            entry.is_in_doubt = True
         response = await self._connection.send_batch(url, token, batch.encode([entry.request for entry in entries]))
         try:
             if not batch.has_results(response):
                 await response.aread()
+                for entry in entries:
+                    entry.is_in_doubt = response.is_success or self._connection.leaves_outcome_unknown(response)
                 return self._failure_of(response)
             rest = b""
             async for chunk in response.aiter_bytes():
@@ -236,7 +243,7 @@ class Sender:
             return _Failure(bad_response(batch.ACTION, response), "unexpected")
         error = self._connection.error_of(batch.ACTION, response)
         status = response.status_code
-        is_down = is_outage(status) or self._connection.is_proxys_404(response)
+        is_down = self._connection.leaves_outcome_unknown(response)
         if is_down or status in (401, 429) or error.code == "invalid-batch":
             return _Failure(error, "temporary")
         return _Failure(error, "no route" if status == 404 else "unexpected")

@@ -2,7 +2,6 @@
 
 import asyncio
 import time
-import uuid
 from collections import deque
 from collections.abc import AsyncIterable, Awaitable, Callable, Generator
 from contextlib import suppress
@@ -123,7 +122,8 @@ class Writer:
         self._action = f"write {path}"
         interval = min(_RENEW_INTERVAL, close_after / 3) if close_after else _RENEW_INTERVAL
         self._renewals = Renewals(interval, self._renew)
-        self._producer = str(uuid.uuid4())
+        # Drawn for the first request, so that earlier copies of the process are different writers.
+        self._producer: str | None = None
         self._sequence = 0
         # The condition of every request, so that none reaches a later stream of the same name.
         self._tag: str | None = None
@@ -199,11 +199,10 @@ class Writer:
             self._in_flight = None
             self._sequence += 1
 
-    def _condition(self) -> dict[str, str]:
-        return {} if self._tag is None else {"If-Match": self._tag}
-
     def _append(self, messages: list[bytes], closes_as: Reason | None) -> Request:
-        headers = protocol.producer_headers(self._producer, 0, self._sequence) | self._condition()
+        if self._producer is None:
+            self._producer = protocol.new_producer_id()
+        headers = protocol.producer_headers(self._producer, 0, self._sequence) | protocol.tag_condition(self._tag)
         if self._sequence == 0:
             # The server accepts this value once, so two writes to one name cannot interleave.
             headers["Stream-Seq"] = "0"
@@ -223,6 +222,8 @@ class Writer:
             return None
         if response.is_success:
             protocol.check_appended(self._action, response)
+            if protocol.is_behind(self._sequence, response):
+                raise self._already_written()
             if "Stream-Closed" in request.headers:
                 if "Stream-Closed" not in response.headers:
                     raise bad_response(self._action, response)
@@ -257,7 +258,7 @@ class Writer:
         backoff = self._connection.backoff(is_under_way=True)
         if self._can_renew:
             path = self._path + protocol.RENEW
-            request = Request(self._action, "POST", path, self._condition(), accepts=_is_final_refusal)
+            request = Request(self._action, "POST", path, protocol.tag_condition(self._tag), accepts=_is_final_refusal)
             response = await self._sender.send(request, backoff)
             if response.is_success or _says_closed(response):
                 return response

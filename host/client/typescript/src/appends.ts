@@ -1,10 +1,11 @@
 // Stores a client's appends to each stream in the order of their calls, with one request in flight.
 
 import { REQUEST_BYTES } from "./backlog.js"
-import { hasCode, HeadwaterError } from "./errors.js"
+import { Epochs } from "./epochs.js"
+import { hasCode, HeadwaterError, outcomeUnknown } from "./errors.js"
 import type { Sender } from "./http.js"
 import { canonicalPath } from "./names.js"
-import { append, producerHeaders, randomId, type Encoded } from "./protocol.js"
+import { append, producerHeaders, type Encoded } from "./protocol.js"
 import { isTemporary } from "./retry.js"
 import { ISOLATES_REQUESTS } from "./runtime.js"
 import { startTimer } from "./time.js"
@@ -43,9 +44,7 @@ export class Appends {
   readonly #shares: boolean
   readonly #longestRequest: number
   readonly #queues = new Map<string, Queue>()
-  /** One id serves all appends, because a stream accepts only 10,000 of them in an hour. */
-  #producerId: string | undefined
-  #epoch = 0
+  readonly #epochs = new Epochs()
 
   constructor(sender: Sender, shares: boolean, longestRequest: number) {
     this.#sender = sender
@@ -141,15 +140,20 @@ export class Appends {
 
   /** Throws an error that concerns all calls that it has not settled. */
   async #send(path: string, calls: Call[]): Promise<void> {
-    this.#producerId ??= randomId()
+    const producer = this.#epochs.next()
     // Every stream accepts the sequence number 0 in a new epoch, and then refuses an earlier request that arrives late.
-    const headers = producerHeaders({ id: this.#producerId, epoch: this.#epoch++ }, 0)
+    const headers = producerHeaders(producer, 0)
     const messages = calls.map(({ message }) => message)
+    const outcome = { isUnknown: false }
+    const onUnknownOutcome = () => (outcome.isUnknown = true)
     try {
-      await append(this.#sender, path, messages, { headers, isAwaited: true })
+      await append(this.#sender, path, messages, { headers, isAwaited: true, onUnknownOutcome })
       for (const call of calls) call.resolve()
     } catch (error) {
+      if (hasCode(error, "producer-fenced")) this.#epochs.abandon(producer.id)
       if (!mayConcernOneMessage(error)) throw error
+      // The parts would have new epochs, and so could be stored a second time.
+      if (outcome.isUnknown) throw outcomeUnknown(error, "Read the stream before you append the message again")
       if (calls.length === 1) return calls[0]?.reject(error)
 
       const middle = Math.ceil(calls.length / 2)
@@ -160,7 +164,7 @@ export class Appends {
 }
 
 /** A proxy or a policy may limit the size too, and a firewall may object to the content. */
-function mayConcernOneMessage(error: unknown): boolean {
+function mayConcernOneMessage(error: unknown): error is HeadwaterError {
   const isTooLarge = error instanceof HeadwaterError && error.status === 413
   return isTooLarge || hasCode(error, "invalid-body", "http-400", "http-403")
 }

@@ -1,7 +1,8 @@
 // One request to `{root}/__ds/appends`, which stands for the requests of several streams.
 
-import { badResponse, parseJson } from "./errors.js"
+import { badResponse, HeadwaterError, parseJson } from "./errors.js"
 import { Attempt, type Call, type Http } from "./http.js"
+import { isOutage } from "./retry.js"
 import type { Target } from "./routes.js"
 
 /** The server takes 1,000 entries and 1 MiB. A character has up to three bytes, and the last entry may overshoot. */
@@ -50,6 +51,7 @@ export class Batch {
   readonly #pending = new Map<string, Entry>()
   #characters = 0
   #attempt: Attempt | undefined
+  #wasRefused = false
   hasResults = false
   /** Whether the request was dropped because no entry waited any longer. */
   wasSlow = false
@@ -106,7 +108,12 @@ export class Batch {
     }
     const attempt = new Attempt(http, call)
     this.#attempt = attempt
-    await attempt.start()
+    try {
+      await attempt.start()
+    } catch (error) {
+      this.#wasRefused = error instanceof HeadwaterError && !isOutage(error)
+      throw error
+    }
 
     let incomplete = ""
     for (let part = await attempt.read(); part !== undefined; part = await attempt.read()) {
@@ -124,7 +131,13 @@ export class Batch {
   }
 
   #settle(path: string, result?: Result): void {
-    this.#pending.get(path)?.settle(result)
+    const entry = this.#pending.get(path)
+    if (!entry) return
+
+    if (!result && this.#attempt && !this.#wasRefused) {
+      entry.call.onUnknownOutcome?.(this.#attempt.unreachable("an entry has no result"))
+    }
+    entry.settle(result)
     this.#pending.delete(path)
   }
 }

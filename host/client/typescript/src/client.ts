@@ -1,8 +1,8 @@
 import { Appends } from "./appends.js"
-import { badResponse, expectGone, hasCode, HeadwaterError, invalidArgument, NotRouted, parseJson } from "./errors.js"
+import { badResponse, hasCode, HeadwaterError, invalidArgument, NotRouted, parseJson } from "./errors.js"
 import { Http, type Sender } from "./http.js"
 import { baseUrl, escapePath, streamPath } from "./names.js"
-import { close, closeReason, create, encode, JSON_TYPE } from "./protocol.js"
+import { closeReason, create, encode, JSON_TYPE, remove, stop } from "./protocol.js"
 import type { Ending, Reason, StreamOptions } from "./protocol.js"
 import { StreamReader, type Reader, type ReadOptions } from "./reader.js"
 import type { RequestOptions } from "./retry.js"
@@ -91,7 +91,7 @@ export class Headwater {
   /** Closes the stream as `stopped`, which aborts its writer's source. If it has ended already, returns how. */
   async stop(name: string): Promise<Ending> {
     const path = streamPath(name)
-    return { reason: await this.#appends.between(path, () => close(this.#http, path, "stopped")) }
+    return { reason: await this.#appends.between(path, () => stop(this.#http, path)) }
   }
 
   /** Succeeds also if the stream exists, is open and has these settings. */
@@ -108,16 +108,10 @@ export class Headwater {
     await this.#appends.add(path, encode(path, message))
   }
 
-  /** Succeeds also if the stream does not exist. */
+  /** Succeeds also if the stream does not exist. A retry never deletes a later stream of the same name. */
   async delete(name: string): Promise<void> {
     const path = streamPath(name)
-    const action = `delete ${path}`
-    try {
-      const { status } = await this.#appends.between(path, () => this.#http.send({ action, method: "DELETE", path }))
-      if (status !== 204) throw badResponse(action)
-    } catch (error) {
-      expectGone(action, error)
-    }
+    await this.#appends.between(path, () => remove(this.#http, path))
   }
 
   /** Yields the streams whose names start with the prefix, in the order of their names. */

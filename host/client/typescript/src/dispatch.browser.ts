@@ -3,3 +3,7 @@
 export function nodeTransport(): undefined {
   return undefined
 }
+
+export function fetchOverHttp1(url: string, init: RequestInit): Promise<Response> {
+  return fetch(url, init)
+}

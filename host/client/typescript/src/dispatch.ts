@@ -6,6 +6,8 @@ import type { Received, Transport } from "./http.js"
 
 /** undici shares its pool under this key. The number is the version of the interface below. */
 const DISPATCHER = Symbol.for("undici.globalDispatcher.1")
+/** Since undici 8, `fetch` uses this key, and the older one leads to the same pool with HTTP/1.1 only. */
+const FETCH_DISPATCHER = Symbol.for("undici.globalDispatcher.2")
 /** With this many unread characters, the socket pauses. */
 const MOST_UNREAD = 64 * 1024
 const MOST_REDIRECTS = 20
@@ -21,16 +23,42 @@ interface Handler {
   onError(error: unknown): void
 }
 
-interface Dispatcher {
+interface Dispatcher<To> {
   dispatch(
-    request: { origin: string; path: string; method: string; headers: unknown; body?: string },
-    to: Handler,
-  ): void
+    request: { origin: string; path: string; method: string; headers: unknown; body?: string; allowH2?: boolean },
+    to: To,
+  ): unknown
+  isMockActive?: boolean
+}
+
+const pools = globalThis as { [DISPATCHER]?: Dispatcher<Handler>; [FETCH_DISPATCHER]?: Dispatcher<object> }
+
+/** With HTTP/2, an abort keeps the connection, so the retries after a timeout would go to the same silent node. */
+export function fetchOverHttp1(url: string, init: RequestInit): Promise<Response> {
+  const dispatcher = http1Dispatcher()
+  return fetch(url, dispatcher ? Object.assign({ dispatcher }, init) : init)
+}
+
+/** Returns undefined outside Node. */
+function http1Dispatcher(): Dispatcher<object> | undefined {
+  // Node creates its pool at the first use of a name such as this.
+  if (typeof Response !== "function") return undefined
+  const pool = pools[FETCH_DISPATCHER]
+  if (!pool) return undefined
+
+  return {
+    dispatch(request, to) {
+      // The application may have replaced `fetch` by that of an older undici.
+      if (!("onRequestStart" in to)) return pools[DISPATCHER]?.dispatch(request, to as Handler)
+      return pool.dispatch({ ...request, allowH2: false }, to)
+    },
+    isMockActive: pool.isMockActive,
+  }
 }
 
 /** Returns undefined outside Node, and if `fetch` was replaced, because the replacement must see every request. */
 export function nodeTransport(): Transport | undefined {
-  const dispatcher = (globalThis as { [DISPATCHER]?: Dispatcher })[DISPATCHER]
+  const dispatcher = pools[DISPATCHER]
   if (!dispatcher || !/internal\/deps\/undici|lazyUndici/.test(String(fetch))) return undefined
 
   return async (href, { method, body, signal, ...init }) => {

@@ -1,6 +1,6 @@
 /**
  * A failed operation. `code` is the server's, or one of the client's own: `unreachable`, `bad-response`,
- * `invalid-argument`, `invalid-message`, `already-written` and `unsupported`.
+ * `invalid-argument`, `invalid-message`, `already-written`, `outcome-unknown` and `unsupported`.
  */
 export class HeadwaterError extends Error {
   override readonly name = "HeadwaterError"
@@ -80,6 +80,17 @@ export function expectGone(action: string, error: unknown): void {
 
 export function invalidArgument(message: string): HeadwaterError {
   return new HeadwaterError("invalid-argument", message)
+}
+
+export function alreadyWritten(path: string): HeadwaterError {
+  const problem = "the stream holds another reply. Use a new name for each reply"
+  return new HeadwaterError("already-written", `cannot write ${path}: ${problem}`, { status: 409 })
+}
+
+/** For a request that is not sent again, because one of its attempts may have had its effect. */
+export function outcomeUnknown(cause: HeadwaterError, remedy: string): HeadwaterError {
+  const message = `${cause.message}. An attempt may have taken effect. ${remedy}`
+  return new HeadwaterError("outcome-unknown", message, { status: cause.status, cause })
 }
 
 export function badResponse(action: string): HeadwaterError {

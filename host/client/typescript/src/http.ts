@@ -1,7 +1,7 @@
 // Sends requests. No wait for the network is unbounded, because a host that loses power closes no connection.
 
-import { nodeTransport } from "./dispatch.js"
-import { HeadwaterError, NotRouted, type Refusal, type ResponseHead, type ResponseHeaders } from "./errors.js"
+import { fetchOverHttp1, nodeTransport } from "./dispatch.js"
+import { HeadwaterError, NotRouted, type ResponseHead, type ResponseHeaders } from "./errors.js"
 import { Identities } from "./identity.js"
 import { Retries, RETRY_FOR, type Patience, type RequestOptions } from "./retry.js"
 import type { Route, Target } from "./routes.js"
@@ -27,6 +27,8 @@ export interface Call {
   mayLackRoute?: boolean
   /** Saves CPU time in Node. If that fails, the caller must try again without it. */
   mayBypassFetch?: boolean
+  /** Called after each failed attempt that may have had its effect. If it throws, there is no further attempt. */
+  onUnknownOutcome?: (error: HeadwaterError) => void
   /** Further options of `fetch`. */
   init?: RequestInit
 }
@@ -77,14 +79,12 @@ export class Http {
     return timeout + retryFor + timeout
   }
 
-  retries(patience: Patience): Retries {
+  retries(patience: Patience = "first"): Retries {
     return new Retries(this.route, this.options, patience)
   }
 
-  /** Repeats a request until it succeeds, is refused for good, or the time is up. `failed` was its first attempt. */
-  async send(call: Call, failed?: { error: Refusal; target: Target }): Promise<Success> {
-    const retries = this.retries(call.patience ?? "first")
-    if (failed) await retries.wait(failed.error, failed.target, call.signal)
+  /** Repeats a request until it succeeds, is refused for good, or the time is up. */
+  async send(call: Call, retries = this.retries(call.patience)): Promise<Success> {
     for (;;) {
       const attempt = new Attempt(this, call)
       try {
@@ -92,7 +92,7 @@ export class Http {
         return { status, headers, body: await attempt.readAll(), base: (attempt.target as Target).base }
       } catch (error) {
         if (call.mayLackRoute && error instanceof NotRouted) throw error
-        await retries.wait(error, attempt.target, call.signal)
+        await retries.wait(error, attempt.target, call)
       } finally {
         attempt.close()
       }
@@ -154,7 +154,7 @@ export class Attempt {
     const headers = { ...this.#call.headers }
     if (this.target.token) headers.authorization = `Bearer ${this.target.token}`
     const custom = this.#http.options.fetch
-    const send = (mayBypassFetch && !custom && nodeTransport()) || withFetch(custom ?? fetch, init)
+    const send = (mayBypassFetch && !custom && nodeTransport()) || withFetch(custom ?? fetchOverHttp1, init)
     const sent = send(url.href, { method, headers, body, signal: this.#controller.signal })
     const response = await this.#within(this.#timeout, sent)
     this.#response = response

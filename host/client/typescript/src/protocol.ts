@@ -1,7 +1,18 @@
 // The requests that change a stream. Each checks its success, because a wrong URL can respond 200 to anything.
 
-import { badResponse, hasCode, HeadwaterError, invalidArgument, type ResponseHeaders } from "./errors.js"
+import {
+  alreadyWritten,
+  badResponse,
+  expectGone,
+  hasCode,
+  HeadwaterError,
+  invalidArgument,
+  outcomeUnknown,
+  Refusal,
+  type ResponseHeaders,
+} from "./errors.js"
 import type { Call, Http, Sender, Success } from "./http.js"
+import { isTemporary } from "./retry.js"
 
 /**
  * Why a stream was closed: its writer finished (`completed`), somebody stopped it, its source `failed`, or its writer
@@ -33,7 +44,7 @@ export interface Encoded {
   bytes: number
 }
 
-type Extras = Pick<Call, "headers" | "signal" | "patience" | "isAwaited">
+type Extras = Pick<Call, "headers" | "signal" | "patience" | "isAwaited" | "onUnknownOutcome">
 
 export const JSON_TYPE = { "content-type": "application/json" }
 /** Follows a stream's path. */
@@ -47,6 +58,11 @@ export function randomId(): string {
   // Unlike `randomUUID`, this also works on pages without HTTPS.
   const bytes = crypto.getRandomValues(new Uint8Array(16))
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("")
+}
+
+/** Has the time too, because copies of a process may share the state of their random generator. */
+export function newProducerId(): string {
+  return `${randomId()}-${String(Math.floor(performance.now() * 1000))}`
 }
 
 export function producerHeaders({ id, epoch }: Producer, sequence: number): Record<string, string> {
@@ -93,6 +109,21 @@ export function streamTag(headers: ResponseHeaders): string | undefined {
   return headers.get("headwater-stream-tag") ?? undefined
 }
 
+/** Returns undefined if the stream is missing, the token may not inspect it, or the server has no tags. */
+export async function currentTag(http: Http, action: string, path: string): Promise<string | undefined> {
+  try {
+    return streamTag((await http.send({ action, method: "HEAD", path })).headers)
+  } catch (error) {
+    if (!(error instanceof Refusal) || isTemporary(error)) throw error
+    return undefined
+  }
+}
+
+/** The headers that keep a request, and each retry of it, from reaching a later stream of the same name. */
+export function tagCondition(tag: string | undefined): Record<string, string> {
+  return tag === undefined ? {} : { "if-match": tag }
+}
+
 /** Returns the stream's tag. */
 export async function create(
   http: Http,
@@ -105,6 +136,9 @@ export async function create(
   const headers: Record<string, string> = { ...JSON_TYPE }
   const extension: Record<string, string> = {}
   if (ttl !== undefined) headers["stream-ttl"] = String(ttl)
+  if (headers["stream-ttl"] === "0") {
+    throw invalidArgument(`cannot ${action}: a ttl of 0 would delete the stream at once. For no TTL, omit the option`)
+  }
   if (expiresAt !== undefined) {
     if (!(expiresAt instanceof Date) || isNaN(expiresAt.getTime())) throw invalidArgument("expiresAt must be a Date")
     headers["stream-expires-at"] = expiresAt.toISOString()
@@ -119,9 +153,11 @@ export async function create(
   return streamTag(response.headers)
 }
 
-/** After a 301 or 302, `fetch` repeats a POST as a GET, whose 200 must not count as an acknowledgement. */
-function isAcknowledgement({ status, headers }: Success): boolean {
-  return status === 204 || headers.has("producer-seq")
+function checkAcknowledgement({ action, path, headers: sent }: Call, { status, headers }: Success): void {
+  // After a 301 or 302, `fetch` repeats a POST as a GET, whose 200 must not count as an acknowledgement.
+  if (status !== 204 && !headers.has("producer-seq")) throw badResponse(action)
+  // Only a copy of this process can have sent a later number, so what was stored under this one is the copy's.
+  if (Number(headers.get("producer-seq")) > Number(sent?.["producer-seq"])) throw alreadyWritten(path)
 }
 
 /** The server unwraps one array, so a message that is itself an array stays one message. */
@@ -140,8 +176,9 @@ export async function append(
   const body = arrayBody(messages)
   // V8 is many times slower at extending an object that begins with a spread.
   const headers = Object.assign({}, JSON_TYPE, extras.headers)
-  const response = await http.send({ action, method: "POST", path, body, ...extras, headers })
-  if (!isAcknowledgement(response)) throw badResponse(action)
+  const call = { action, method: "POST", path, body, ...extras, headers }
+  const response = await http.send(call)
+  checkAcknowledgement(call, response)
   return response.headers
 }
 
@@ -158,9 +195,32 @@ export async function close(
   const headers = { "stream-closed": "true", ...(body ? JSON_TYPE : {}), ...extras.headers }
   const call = { ...extras, action, method: "POST", path, headers, body }
   const response = await sendExtended(http, call, reason === "completed" ? {} : { "headwater-close-reason": reason })
+  checkAcknowledgement(call, response)
   const recorded = closeReason(response.headers)
-  if (!isAcknowledgement(response) || recorded === undefined) throw badResponse(action)
+  if (recorded === undefined) throw badResponse(action)
   return recorded
+}
+
+/** Closes the stream that has the name now. Returns the reason of its first close. */
+export async function stop(http: Http, path: string): Promise<Reason> {
+  const tag = await currentTag(http, `close ${path}`, path)
+  return close(http, path, "stopped", { headers: tagCondition(tag) })
+}
+
+/** Deletes the stream that has the name now, if any. */
+export async function remove(http: Http, path: string): Promise<void> {
+  const action = `delete ${path}`
+  const tag = await currentTag(http, action, path)
+  function onUnknownOutcome(error: HeadwaterError): void {
+    if (tag === undefined) throw outcomeUnknown(error, "Call `delete` again, unless another stream may have the name")
+  }
+
+  try {
+    const { status } = await http.send({ action, method: "DELETE", path, headers: tagCondition(tag), onUnknownOutcome })
+    if (status !== 204) throw badResponse(action)
+  } catch (error) {
+    expectGone(action, error)
+  }
 }
 
 export async function head(http: Http, path: string, extras: Extras = {}): Promise<ResponseHeaders> {

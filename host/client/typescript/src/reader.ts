@@ -82,7 +82,7 @@ export class StreamReader<T> implements Reader<T> {
   async *[Symbol.asyncIterator](): AsyncGenerator<T, void> {
     const { signal, waitFor = WAIT_FOR } = this.#options
     const waitUntil = now() + waitFor
-    let retries = this.#http.retries("first")
+    let retries = this.#http.retries()
     let mayBypassFetch = true
     for (;;) {
       const started = now()
@@ -116,7 +116,7 @@ export class StreamReader<T> implements Reader<T> {
         if (!hasProgressed && hasCode(error, "unreachable")) mayBypassFetch = false
         // Any other offset was issued by the stream, which must have been deleted since.
         const mayAppear = ["-1", "now"].includes(this.offset) && now() < waitUntil
-        if (!(mayAppear && hasCode(error, "not-found"))) await retries.wait(error, attempt.target, signal)
+        if (!(mayAppear && hasCode(error, "not-found"))) await retries.wait(error, attempt.target, call)
       } finally {
         attempt.close()
       }

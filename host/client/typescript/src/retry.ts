@@ -1,6 +1,7 @@
-// Decides whether and when a failed request is repeated. Every request of this package is safe to repeat.
+// Decides whether and when a failed request is repeated.
 
 import { HeadwaterError, NotRouted, Refusal } from "./errors.js"
+import type { Call } from "./http.js"
 import type { Route, Target } from "./routes.js"
 import { throwIfAborted } from "./signals.js"
 import { now, sleep } from "./time.js"
@@ -29,6 +30,11 @@ export function isTemporary(error: HeadwaterError): boolean {
   return status >= 500 && status !== 501 && status !== 507
 }
 
+/** Such an attempt may have had its effect. Even a node's 503 can follow a proxy's attempt on another node. */
+export function isOutage(error: HeadwaterError): boolean {
+  return isTemporary(error) && error.status !== 429
+}
+
 /** The header holds seconds or a date. */
 function retryAfter(error: HeadwaterError): number {
   const value = error instanceof Refusal ? error.headers.get("retry-after") : null
@@ -52,8 +58,12 @@ export class Retries {
   }
 
   /** Waits until the next attempt is due, or throws the error if there must be none. */
-  async wait(error: unknown, target: Target | undefined, signal: AbortSignal | undefined): Promise<void> {
-    throwIfAborted(signal)
+  async wait(
+    error: unknown,
+    target: Target | undefined,
+    call: Pick<Call, "signal" | "onUnknownOutcome">,
+  ): Promise<void> {
+    throwIfAborted(call.signal)
     if (!(error instanceof HeadwaterError)) throw error
     if (error.status === 401) {
       if (!this.#route.renew()) throw error
@@ -64,8 +74,9 @@ export class Retries {
       if (error.code !== "token-expired") throw error
     } else if (!isTemporary(error)) {
       throw error
-    } else if (target && error.status !== 429) {
+    } else if (target && isOutage(error)) {
       this.#route.avoid(target)
+      call.onUnknownOutcome?.(error)
     }
 
     this.#deadline ??= now() + this.#limit
@@ -73,6 +84,6 @@ export class Retries {
     if (now() + delay > this.#deadline) throw error
     this.#delay = Math.min(2 * this.#delay, LONGEST_DELAY)
     this.#options.onRetry?.(error)
-    await sleep(delay, signal)
+    await sleep(delay, call.signal)
   }
 }

@@ -99,7 +99,9 @@ class BatchSender implements Sender {
       return response
     }
     const error = new Refusal(call.action, { status, headers: new Headers(headers) }, JSON.stringify(problem ?? {}))
-    return this.#http.send(call, { error, target })
+    const retries = this.#http.retries(call.patience)
+    await retries.wait(error, target, call)
+    return this.#http.send(call, retries)
   }
 
   /** Returns undefined if the call must go alone. */

@@ -2,7 +2,7 @@
 
 import type { Appends } from "./appends.js"
 import { Backlog } from "./backlog.js"
-import { hasCode, HeadwaterError, invalidArgument, NotRouted, Refusal } from "./errors.js"
+import { alreadyWritten, hasCode, HeadwaterError, invalidArgument, NotRouted, Refusal } from "./errors.js"
 import type { Http, Sender } from "./http.js"
 import { streamPath } from "./names.js"
 import {
@@ -12,10 +12,11 @@ import {
   create,
   encode,
   head,
+  newProducerId,
   producerHeaders,
-  randomId,
   RENEW,
   streamTag,
+  tagCondition,
 } from "./protocol.js"
 import type { Encoded, Ending, Reason, StreamOptions } from "./protocol.js"
 import type { Patience } from "./retry.js"
@@ -85,11 +86,6 @@ async function open(
   }
 }
 
-function alreadyWritten(path: string): HeadwaterError {
-  const problem = "the stream holds another reply. Use a new name for each reply"
-  return new HeadwaterError("already-written", `cannot write ${path}: ${problem}`, { status: 409 })
-}
-
 /** Returns the reason if the request was refused because the stream is closed, and otherwise throws the error. */
 function reasonOfRefusal(error: unknown, otherwise: Reason): Reason {
   const reason = error instanceof Refusal && error.status === 409 && closeReason(error.headers, otherwise)
@@ -113,11 +109,12 @@ class Writer {
   /** The condition of every request, so that none reaches a later stream of the same name. */
   readonly #tag: string | undefined
   readonly #renewInterval: number
-  readonly #producer = { id: randomId(), epoch: 0 }
   readonly #backlog = new Backlog()
   readonly #source = new AbortController()
   /** Ends `send` and `watch`. */
   readonly #requests = new AbortController()
+  /** Drawn for the first request, so that earlier copies of the process are different writers. */
+  #producerId: string | undefined
   #sequence = 0
   /** When the last response arrived. Undefined while an append is in flight. */
   #idleSince: number | undefined = now()
@@ -237,7 +234,7 @@ class Writer {
     const extras = { signal: this.#requests.signal, patience: "underWay" } as const
     if (this.#canRenew) {
       const path = this.#path + RENEW
-      const headers = this.#tag === undefined ? undefined : { "if-match": this.#tag }
+      const headers = tagCondition(this.#tag)
       const call = { ...extras, action: `renew ${this.#path}`, method: "POST", path, headers, mayLackRoute: true }
       await this.#sender.gather?.(this.#path, this.#renewInterval)
       try {
@@ -271,11 +268,11 @@ class Writer {
 
   /** The close has these too, so that it cannot end another writer's reply. */
   #headers(): Record<string, string> {
-    const headers = producerHeaders(this.#producer, this.#sequence)
+    this.#producerId ??= newProducerId()
+    const headers = producerHeaders({ id: this.#producerId, epoch: 0 }, this.#sequence)
     // A stream accepts this value only once, so the messages of two writers never interleave.
     if (this.#sequence === 0) headers["stream-seq"] = "0"
-    if (this.#tag !== undefined) headers["if-match"] = this.#tag
-    return headers
+    return Object.assign(headers, tagCondition(this.#tag))
   }
 
   #reasonOfConflict(error: unknown, otherwise: Reason): Reason {

@@ -3,6 +3,7 @@
 import type { Headwater } from "../client.js"
 import { badResponse, expectGone, hasCode, invalidArgument, Refusal } from "../errors.js"
 import { streamPath } from "../names.js"
+import { currentTag } from "../protocol.js"
 import { listReplies, recordName, REPLY_ID, TurnRecord, unlessMissing } from "./record.js"
 import type { Turn } from "./route.js"
 
@@ -11,6 +12,7 @@ const CONCURRENT_DELETES = 16
 /** One of the record's streams, with all its entries. */
 interface Generation {
   name: string
+  tag: string | undefined
   end: string
   entries: Partial<Turn>[]
 }
@@ -48,8 +50,9 @@ async function readGenerations(streams: Headwater, prefix: string): Promise<Gene
   for (;;) {
     const name = recordName(prefix, generations.length)
     try {
+      const tag = await currentTag(streams.http, `delete ${name}`, streamPath(name))
       const history = await streams.history<Partial<Turn>>(name)
-      generations.push({ name, end: history.offset, entries: history.messages })
+      generations.push({ name, tag, end: history.offset, entries: history.messages })
     } catch (error) {
       expectGone(`delete ${name}`, error)
       return generations
@@ -68,7 +71,7 @@ async function deleteReplies(streams: Headwater, prefix: string, entries: Partia
 /** Returns false if the record has changed since it was read. It may then name another reply. */
 async function deleteRecord(streams: Headwater, generations: Generation[]): Promise<boolean> {
   // A reader stops at the first generation that is missing.
-  for (const { name, end } of [...generations].reverse()) {
+  for (const { name, tag, end } of [...generations].reverse()) {
     const path = streamPath(name)
     const action = `delete ${path}`
     try {
@@ -82,6 +85,9 @@ async function deleteRecord(streams: Headwater, generations: Generation[]): Prom
     } catch (error) {
       if (hasCode(error, "not-found", "deleted")) continue
       if (!(error instanceof Refusal) || error.status !== 412) throw error
+      // An earlier attempt may have deleted the record, and a new chat have taken its name.
+      if (tag !== undefined && tag !== (await currentTag(streams.http, action, path))) continue
+
       const current = await unlessMissing(streams.history(name, { tail: 1 }))
       if (current?.offset === end) throw error
       return false
