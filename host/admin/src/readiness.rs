@@ -31,7 +31,9 @@ pub(crate) fn check_ready(state: &AdminState, vote_gate: &Mutex<VoteGate>) -> Re
     let metadata = &state.metadata;
     let phase = state.phase.borrow().clone();
     let Phase::Serving(session) = phase else { return Err(why_not_serving(state, &phase)) };
-    let reason = if !metadata.holds_generation() {
+    let reason = if state.stores.all().any(|store| store.is_gone()) {
+        "the directory of the shared store or the WAL store is missing or empty: check that it is mounted"
+    } else if !metadata.holds_generation() {
         "cannot confirm with the store that no other process has replaced this one"
     } else if metadata.is_single_node() && !state.policies.can_route(&metadata.view()) {
         "the active policy is not loaded: see the log for the cause, or run `headwater policy rollback`"

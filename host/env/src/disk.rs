@@ -23,6 +23,11 @@ pub trait Disk: Send + Sync {
     fn list(&self, path: &Path) -> io::Result<Vec<PathBuf>>;
     /// Reads a whole file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
+    /// Reads a whole file, or returns `None` as soon as it turns out to have more than `limit` bytes.
+    fn read_up_to(&self, path: &Path, limit: usize) -> io::Result<Option<Vec<u8>>> {
+        let contents = self.read(path)?;
+        Ok(if contents.len() <= limit { Some(contents) } else { None })
+    }
     /// Replaces a file atomically and durably: writes and syncs a temporary file, renames it, and syncs
     /// the directory.
     fn write_atomic(&self, path: &Path, contents: &[u8]) -> io::Result<()>;
@@ -79,6 +84,8 @@ pub trait Disk: Send + Sync {
 pub trait DiskFile: Send + Sync + Debug {
     /// Length in bytes.
     fn len(&self) -> io::Result<u64>;
+    /// Length in bytes, or `None` unless `path` currently resolves to this very file.
+    fn len_at(&self, path: &Path) -> io::Result<Option<u64>>;
     /// Reads exactly the buffer's length at `offset`.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
     /// Like [`DiskFile::read_at`], but async code may call it: while it waits for the disk, the thread's other

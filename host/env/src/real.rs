@@ -4,7 +4,10 @@ mod accepted;
 mod bulk;
 mod folder;
 mod listen;
+mod modes;
 mod platform;
+
+pub use modes::make_new_files_private;
 
 use crate::{
     BoxFuture, Clock, Connection, Disk, DiskFile, Entropy, FlushFailed, Folder, Listener, Lock, Net,
@@ -170,7 +173,7 @@ impl RealDisk {
             let number = NEXT.fetch_add(1, Ordering::Relaxed);
             temp.push(format!("#{}{number:06}", std::process::id()));
             let temp = PathBuf::from(temp);
-            match OpenOptions::new().write(true).create_new(true).open(&temp) {
+            match modes::writing().create_new(true).open(&temp) {
                 Err(e) if e.kind() == io::ErrorKind::AlreadyExists => continue,
                 other => return other.map(|file| (temp, file)),
             }
@@ -214,7 +217,7 @@ impl Disk for RealDisk {
         if parent != path {
             self.create_dir_all(parent)?;
         }
-        match fs::create_dir(path) {
+        match modes::create_dir(path) {
             Ok(()) => Self::sync_dir(parent),
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
             Err(e) => Err(e),
@@ -232,9 +235,22 @@ impl Disk for RealDisk {
         fs::read(path)
     }
 
+    fn read_up_to(&self, path: &Path, limit: usize) -> io::Result<Option<Vec<u8>>> {
+        let file = File::open(path)?;
+        let about = file.metadata()?;
+        if about.is_file() && about.len() > limit as u64 {
+            return Ok(None);
+        }
+
+        // A pipe or a device has no length, and a file can grow.
+        let mut contents = Vec::new();
+        file.take((limit as u64).saturating_add(1)).read_to_end(&mut contents)?;
+        Ok(if contents.len() <= limit { Some(contents) } else { None })
+    }
+
     fn write_atomic(&self, path: &Path, contents: &[u8]) -> io::Result<()> {
         let temp = Self::temp_path(path);
-        let mut file = File::create(&temp)?;
+        let mut file = modes::writing().create(true).truncate(true).open(&temp)?;
         file.write_all(contents)?;
         file.sync_all()?;
         self.rename(&temp, path)
@@ -267,7 +283,7 @@ impl Disk for RealDisk {
 
     fn open(&self, path: &Path, create: bool) -> io::Result<Box<dyn DiskFile>> {
         let existed = path.exists();
-        let file = OpenOptions::new().read(true).write(true).create(create).truncate(false).open(path)?;
+        let file = modes::writing().read(true).create(create).truncate(false).open(path)?;
         match existed {
             true => drop_page_cache(&file),
             false => Self::sync_dir(Self::parent(path))?,
@@ -310,7 +326,7 @@ impl Disk for RealDisk {
     }
 
     fn make_folder(&self, path: &Path) -> io::Result<Box<dyn Folder>> {
-        fs::create_dir(path)?;
+        modes::create_dir(path)?;
         let folder = folder::RealFolder::open(path)?;
         folder.sync()?;
         Self::sync_dir(Self::parent(path)).map_err(FlushFailed::wrap)?;
@@ -330,7 +346,7 @@ impl Disk for RealDisk {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
-        let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
+        let file = modes::writing().read(true).create(true).truncate(false).open(path)?;
         rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive)?;
         let meta = file.metadata()?;
         Ok(Box::new(RealLock { identity: (platform::boot_id(), meta.dev(), meta.ino()), _file: file }))
@@ -353,6 +369,10 @@ struct RealFile(File);
 impl DiskFile for RealFile {
     fn len(&self) -> io::Result<u64> {
         Ok(self.0.metadata()?.len())
+    }
+
+    fn len_at(&self, path: &Path) -> io::Result<Option<u64>> {
+        platform::len_at(&self.0, path)
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {

@@ -24,7 +24,7 @@ fn register(node: u64, epoch: u64) -> Register {
         evict_after: std::time::Duration::from_secs(5),
     };
     let session = Session { node: NodeId(node), epoch: Epoch(epoch) };
-    Register { session, nonce: 1, continues: None, info }
+    Register { session, nonce: 1, continues: None, info, added: Default::default() }
 }
 
 fn create(name: u64) -> Command {

@@ -9,7 +9,7 @@ use crate::auto_rebalance::AutoRebalance;
 use crate::closing::{CloseOptions, CloseReasons, CommitExtension, Renewal};
 use crate::decision::{Config, Decision, DecisionExtension, PlacementCause, Settings, Trigger};
 use crate::defaults::Defaults;
-use crate::extension::is_default;
+use crate::extension::{extension, is_default};
 use crate::model::*;
 use crate::pin::PinCommand;
 use crate::records::Needs;
@@ -59,6 +59,18 @@ pub struct Register {
     pub continues: Option<Epoch>,
     /// The node's registration details.
     pub info: NodeInfo,
+    /// Fields added at version 23.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub added: RegisterExtension,
+}
+
+extension! {
+    /// The fields of [`Register`] that need cluster version 23.
+    #[derive(Eq)]
+    pub struct RegisterExtension {
+        /// No running process has vouched that this state is the latest, so later appends need new offsets.
+        1 => pub renews_offsets: bool,
+    }
 }
 
 /// A change to the cluster's state.

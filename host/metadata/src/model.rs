@@ -262,8 +262,8 @@ pub struct Stream {
     pub checkpoint: Option<Checkpoint>,
     /// Recovery found a gap: readable up to `end`, with no appends until an operator accepts the loss.
     pub damaged: bool,
-    /// Offset lineage: the stream's own id, or a fresh id after a loss or a restore. Offsets of lost records
-    /// therefore differ from those of their replacements.
+    /// Offset lineage: the stream's own id, or a fresh id after a loss, a restore or a restart. Offsets of lost
+    /// records therefore differ from those of their replacements.
     pub offsets: StreamId,
     /// Positions where records may have been lost, oldest first, each with the offset lineage up to there.
     pub losses: Vec<(Position, StreamId)>,

@@ -21,7 +21,7 @@ use crate::labels::OverriddenLabels;
 use crate::model::*;
 use crate::names::Names;
 use crate::objects::{ObjectRange, References};
-use crate::pin::Pin;
+use crate::pin::{LastRun, Pin};
 use crate::records::*;
 use crate::removal::Removal;
 use crate::retention::{TrimEntry, TrimSchedule};
@@ -48,7 +48,7 @@ pub struct State {
     /// The value of `next_stream` when the cluster left version 14.
     pub(crate) first_v15_stream: Option<StreamId>,
     pub(crate) salt: Option<OffsetSalt>,
-    /// Offset lineages with a lower id began before the last restore. From cluster version 22.
+    /// Offset lineages with a lower id began before the last restore, or the last start of the whole cluster.
     pub(crate) first_lineage_since_restore: Option<StreamId>,
     pub(crate) active: Active,
     pub(crate) deployment: Deployment,
@@ -98,6 +98,8 @@ pub struct State {
     pub(crate) original_settings: Table<SubscriptionId, OriginalSettings>,
     pub(crate) signing_keys: Table<u64, SigningKey>,
     pub(crate) pins: Table<u64, Pin>,
+    /// By destination. From cluster version 23.
+    pub(crate) backup_runs: Table<u64, LastRun>,
     pub(crate) archive_floor: ArchiveFloor,
     /// When the floor last rose, from cluster version 18.
     pub(crate) archive_snapshot_ms: Option<u64>,
@@ -232,6 +234,7 @@ impl State {
             original_settings: Table::new(),
             signing_keys: Table::new(),
             pins: Table::new(),
+            backup_runs: Table::new(),
             archive_floor: ArchiveFloor::default(),
             archive_snapshot_ms: None,
             auto_rebalance: AutoRebalance::default(),
@@ -287,6 +290,7 @@ impl State {
         sums.add(self.original_settings.sums());
         sums.add(self.signing_keys.sums());
         sums.add(self.pins.sums());
+        sums.add(self.backup_runs.sums());
         sums.add(self.tokens.sums());
         sums.add(self.url_keys.sums());
         sums

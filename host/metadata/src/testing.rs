@@ -87,7 +87,7 @@ impl Cluster {
             lock: lock(session.node.0),
             evict_after,
         };
-        let register = Register { session, nonce: 1, continues: None, info };
+        let register = Register { session, nonce: 1, continues: None, info, added: Default::default() };
         assert!(matches!(self.apply(Entry::Register(register))[0], Outcome::Applied(_)));
     }
 

@@ -12,6 +12,7 @@ pub use blocked::RestoreBlocked;
 pub use progress::Reporter;
 pub use wals::Loss;
 
+use crate::backup::Selection;
 use crate::scan::Progress;
 use crate::scan::damage::Damage;
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -50,17 +51,21 @@ pub struct Restore {
     options: RestoreOptions,
     /// The generation to replace, or `None` for a backup.
     previous: Option<Generation>,
+    /// Which of its states, for a backup.
+    selection: Option<Selection>,
     state: State,
     wals: Wals,
     allows_missing_wals: bool,
 }
 
 impl Restore {
-    /// Verifies the archive or backup, and checks that no quorum responds.
+    /// Verifies the archive or backup, and checks that no quorum responds. Of a backup, it takes the last state up to
+    /// `at_ms`, or the latest.
     pub async fn plan(
         env: Env,
         stores: Stores,
         options: RestoreOptions,
+        at_ms: Option<u64>,
         progress: Progress<'_>,
     ) -> Result<Restore> {
         if DataDir::exists_at(&env, &options.data) {
@@ -70,8 +75,14 @@ impl Restore {
         // The plan is made from one database server's contents.
         let store = stores.main.pinned().await?;
         let previous = latest_generation(&store).await?;
+        let mut selection = None;
         let state = match previous {
             Some(generation) => {
+                ensure!(
+                    at_ms.is_none(),
+                    "--at needs a backup, but this is the store of a cluster, which has only its current state. \
+                     Nothing was changed. Pass a copy of a backup as --store"
+                );
                 progress("checking for running nodes");
                 check_no_quorum(&env, &store, generation, &options.secret).await?;
                 progress("reading the metadata archive");
@@ -79,11 +90,13 @@ impl Restore {
             }
             None => {
                 progress("looking for a backup");
-                let backup = crate::backup::load(&store).await?;
-                backup.context("the store holds neither a cluster nor a backup; check --store")?
+                let (selected, state) = Selection::load(&store, at_ms).await?;
+                selection = Some(selected);
+                state
             }
         };
-        Restore::with_state(env, store, &stores, options, previous, state, progress).await
+        let restore = Restore::with_state(env, store, &stores, options, previous, state, progress).await?;
+        Ok(Restore { selection, ..restore })
     }
 
     async fn with_state(
@@ -100,7 +113,16 @@ impl Restore {
             progress("checking the write-ahead logs");
             wals.check(&archive_of(&store, generation), &state).await?;
         }
-        Ok(Restore { env, store, options, previous, state, wals, allows_missing_wals: false })
+        Ok(Restore {
+            env,
+            store,
+            options,
+            previous,
+            selection: None,
+            state,
+            wals,
+            allows_missing_wals: false,
+        })
     }
 
     /// The nodes of the old cluster that respond, with their addresses. A restore would fence them.
@@ -124,8 +146,9 @@ impl Restore {
         self.allows_missing_wals = true;
     }
 
-    /// What the restore would give up. Fails unless that was accepted.
+    /// What the restore would give up. Fails unless that was accepted, and if it would fence another store's cluster.
     pub fn loss(&self) -> Result<Loss> {
+        self.wals.check_pairing()?;
         accepted_loss(&self.wals, &self.state, self.allows_missing_wals, "Nothing was changed")
     }
 
@@ -172,6 +195,11 @@ impl Restore {
         self.previous.is_none()
     }
 
+    /// The state that is restored and those that are discarded, if the store holds a backup.
+    pub fn selection(&self) -> Option<&Selection> {
+        self.selection.as_ref()
+    }
+
     /// Fences the old cluster, writes the data directory and starts the next generation. Returns what it gave up.
     /// After an interruption, plan and run again.
     pub async fn run(mut self, progress: Progress<'_>) -> Result<Loss> {
@@ -184,8 +212,8 @@ impl Restore {
             let archive = pinned_archive_of(&self.store, generation);
             archive.supersede().await?;
             loss = self.fence(&archive, progress).await?;
-        } else {
-            crate::backup::seal(&self.store, &self.state).await?;
+        } else if let Some(selection) = &self.selection {
+            selection.seal(&self.store, &self.state).await?;
         }
         let next = self.next_generation();
         let mut state = self.state.into_restored(self.options.node);

@@ -11,7 +11,8 @@ use crate::initial_policy::InitialPolicy;
 use crate::retries::Retries;
 use crate::start::policy::UnloadedPolicy;
 use crate::start::standby::{self, Responder};
-use crate::start::{Start, resume, space};
+use crate::start::{Start, omitted_auth, resume, space};
+use crate::store_check::Witness;
 use headwater_node_admin_api::Exit;
 use headwater_node_archive::Archiver;
 use headwater_node_control as control;
@@ -291,6 +292,7 @@ async fn start_serving(
     let mut tasks = JoinSet::new();
     tasks.spawn(critical("control", control::run(controller.clone(), streams.clone(), session)));
     tasks.spawn(critical("store-monitor", control::watch_store(controller.clone(), streams.clone())));
+    tasks.spawn(critical("file-monitor", store_check::files::monitor(parts.clone(), streams.clone())));
     tasks.spawn(critical("recent-segments", archive::recent_segments(parts, streams.wal())));
     if parts.stores.separate().is_some() {
         let data = parts.settings.node.data.clone();
@@ -353,18 +355,25 @@ async fn start_session(
             wait_for_store(parts).await;
         }
         let unloaded = catch_up(parts).await;
+        let mut unpaired = Vec::new();
         if continues.is_none() {
             Box::pin(wait_for_peers(&parts.metadata)).await;
+            Box::pin(omitted_auth::check_members(parts)).await?;
+            unpaired = Box::pin(store_check::pairing::check(parts)).await?;
         }
 
-        store_check::verify(parts).await?;
+        let witness = store_check::verify(parts).await?;
         store_check::wal_store::verify(parts, None).await?;
         if continues.is_none() {
+            Box::pin(store_check::pairing::record(parts, &unpaired)).await;
             Box::pin(check_predecessor(parts, started, epoch, unloaded)).await?;
         }
 
         let store = parts.stores.wal();
-        let session = register(&parts.env, &parts.metadata, store, &registration, epoch, continues).await?;
+        let may_have_gone_back = continues.is_none() && witness == Witness::Metadata;
+        let session =
+            register(&parts.env, &parts.metadata, store, &registration, epoch, continues, may_have_gone_back)
+                .await?;
         parts.frontend.process_routes().started.set();
         headwater_node_env::fail_point!("start.registered");
 
@@ -497,6 +506,10 @@ async fn session_ends(
         Ok(_) = over.wait_for(|over| *over) => End::Over(None),
         () = stop => return None,
         error = store_check::watch::loss(parts, archiver, streams) => End::Loss(error),
+        rescued = Box::pin(store_check::files::rescue(parts, streams)) => match rescued {
+            Ok(()) => End::Over(None),
+            Err(error) => End::Loss(error),
+        },
     })
 }
 

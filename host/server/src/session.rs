@@ -5,7 +5,10 @@
 
 use crate::retries::Retries;
 use headwater_node_env::Env;
-use headwater_node_metadata::{Epoch, NodeId, NodeInfo, Register, Rejection, Session, WalFormat};
+use headwater_node_metadata::version::V23;
+use headwater_node_metadata::{
+    Epoch, NodeId, NodeInfo, Register, RegisterExtension, Rejection, Session, State, WalFormat,
+};
 use headwater_node_raft::{Metadata, RegisterError};
 use headwater_node_store::{Store, StoreError};
 use std::time::Duration;
@@ -70,6 +73,8 @@ pub(crate) fn first_epoch(clock: Epoch, metadata: &Metadata) -> Epoch {
 
 /// Registers at `epoch`, or at the next free one when a process of the same millisecond has it.
 /// Starts the WAL in `store`. Waits for a quorum as long as it takes.
+///
+/// `may_have_gone_back` says that no running process knows the metadata to be the latest.
 pub(crate) async fn register(
     env: &Env,
     metadata: &Metadata,
@@ -77,6 +82,7 @@ pub(crate) async fn register(
     who: &Registration,
     mut epoch: Epoch,
     mut continues: Option<Epoch>,
+    may_have_gone_back: bool,
 ) -> Result<Session, SessionError> {
     let mut retries = Retries::new(env, "waiting for a quorum", RETRY_INTERVAL);
     let mut info = who.info.clone();
@@ -115,7 +121,9 @@ pub(crate) async fn register(
             }
         }
 
-        let register = Register { session, nonce: who.nonce, continues, info: info.clone() };
+        let renews_offsets = may_have_gone_back && can_renew_offsets(&metadata.view());
+        let added = RegisterExtension { renews_offsets };
+        let register = Register { session, nonce: who.nonce, continues, info: info.clone(), added };
         match metadata.register(register).await {
             Ok(()) => return Ok(session),
             Err(RegisterError::Rejected(Rejection::EpochTaken(taken))) => {
@@ -133,6 +141,11 @@ pub(crate) async fn register(
             Err(RegisterError::Unavailable(why)) => retries.wait(why).await,
         }
     }
+}
+
+/// The first node of a cluster chooses a new salt, so it has nothing to renew.
+fn can_renew_offsets(state: &State) -> bool {
+    state.version() >= V23 && state.nodes().next().is_some()
 }
 
 fn registration_error(node: NodeId, why: Rejection, now_ms: u64) -> SessionError {

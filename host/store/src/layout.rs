@@ -5,6 +5,22 @@
 use headwater_node_metadata::{Epoch, LogPoint, NodeId, ObjectKey, Session, WalSeq};
 use object_store::path::Path;
 
+/// The first segment of every key that has several.
+pub const FOLDERS: [&str; 12] = [
+    "backup",
+    "data",
+    "files",
+    "generations",
+    "meta",
+    "peers",
+    "probe",
+    "reached",
+    "restores",
+    "standby",
+    "starts",
+    "wal",
+];
+
 /// The object that holds the id of the cluster.
 pub fn cluster() -> Path {
     Path::from("cluster")
@@ -13,6 +29,11 @@ pub fn cluster() -> Path {
 /// The object that marks a separate WAL store. It holds the id of the cluster's main store.
 pub fn wal_store_owner() -> Path {
     Path::from("wal-store")
+}
+
+/// The object in which a WAL store lists the locations of its main store, one per line.
+pub fn main_store() -> Path {
+    Path::from("main-store")
 }
 
 /// The object that holds the Raft cluster id after the `number`-th restore.
@@ -73,6 +94,16 @@ pub fn backup_state(run: u64) -> Path {
 /// Prefix of a backup's metadata snapshots.
 pub fn backup_states() -> Path {
     Path::from("backup/states")
+}
+
+/// A backup run's list of the data objects that only earlier states reference.
+pub fn backup_obsolete(run: u64) -> Path {
+    all_backup_obsolete().join(format!("{run:020}"))
+}
+
+/// Prefix of those lists.
+pub fn all_backup_obsolete() -> Path {
+    Path::from("backup/obsolete")
 }
 
 /// Prefix of all data objects.

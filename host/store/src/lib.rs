@@ -39,7 +39,7 @@ pub mod tail;
 pub mod testing;
 pub mod wal;
 
-pub use backend::database::{Database, Server, server_changed};
+pub use backend::database::{Database, Server, Sharing, server_changed};
 pub use format::checksum::crc32c_append;
 pub use memory::MemoryBudget;
 pub use memory::budget::Budget;
@@ -51,6 +51,7 @@ pub use postgres::{is_url as is_postgres_url, url_of_keywords as postgres_url_of
 pub use request::listing::Listing;
 pub use store::generation::Generation;
 pub use store::id_object::{IdObject, resembles_id};
+pub use store::pairing::Pairing;
 pub use store::pinned::Pinned;
 pub use store::set::{StoreOpener, Stores};
 pub use store::{Kind, Store, StoreError};

@@ -83,12 +83,6 @@ impl Folder for BadFolder {
         self.0.list()
     }
     fn is_at(&self, path: &Path) -> io::Result<bool> {
-        if take(&self.1.bad_looks) {
-            return Err(io::ErrorKind::PermissionDenied.into());
-        }
-        if let Some((from, to)) = self.1.rename.lock().expect("not poisoned").take() {
-            Env::real().disk.rename_new(&from, &to)?;
-        }
         self.0.is_at(path)
     }
     fn room(&self) -> io::Result<(u64, u64)> {
@@ -99,6 +93,15 @@ impl Folder for BadFolder {
 impl DiskFile for BadFile {
     fn len(&self) -> io::Result<u64> {
         self.0.len()
+    }
+    fn len_at(&self, path: &Path) -> io::Result<Option<u64>> {
+        if take(&self.1.bad_looks) {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        if let Some((from, to)) = self.1.rename.lock().expect("not poisoned").take() {
+            Env::real().disk.rename_new(&from, &to)?;
+        }
+        self.0.len_at(path)
     }
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         self.0.read_at(offset, buffer)

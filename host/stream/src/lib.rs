@@ -68,7 +68,7 @@ use headwater_node_metadata::{Digest, Interest, NodeId, Position, Session, Strea
 use headwater_node_store::cache::BlockCache;
 use headwater_node_store::object::{CheckpointReader, Keys};
 use headwater_node_store::tail::TailBudget;
-use headwater_node_store::{Budget, Stores, Wal};
+use headwater_node_store::{Budget, Stores, Wal, WalError};
 use lifecycle::acquire::Openers;
 use lifecycle::evict::Evictor;
 use lifecycle::idle::IdleRelease;
@@ -350,6 +350,12 @@ impl Streams {
         Box::pin(self.inner.shutdown(limit))
     }
 
+    /// Stops opening streams, and commits and releases those of a session whose WAL was removed. Waits for the store
+    /// and a quorum until the session ends.
+    pub fn rescue(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.inner.rescue())
+    }
+
     /// Starts to commit the durable records without waiting for a trigger.
     pub fn request_commit(&self) {
         self.inner.signal.request();
@@ -490,7 +496,8 @@ impl Inner {
         tokio::select! {
             biased;
             _ = retired.wait_for(Option::is_some) => {}
-            _ = wal.wait_for(Option::is_some) => {
+            // After a removal, the only copy of the uncommitted records is in memory.
+            _ = wal.wait_for(|end| !matches!(end, None | Some(WalError::Removed(_)))) => {
                 if *stopping.borrow_and_update() {
                     return;
                 }

@@ -262,13 +262,20 @@ fn restoring_a_copy_does_not_seal_a_wal_store_in_use() {
         {
             std::fs::remove_file(peer)?;
         }
+        for flag in ["--dry-run", "--yes"] {
+            let refusal = expect_exit(copy.node(1).restore(&[flag], "").await?, 1)?;
+            ensure!(refusal.contains(&url) && refusal.contains("`main-store`"), "{refusal}");
+        }
+
+        // Without the record, as under an earlier release, only the growth of the WAL shows the original.
+        std::fs::remove_file(cluster.dir().join("wal/main-store"))?;
         let plan = copy.node(1).restore(&["--dry-run"], "").await?;
         cluster.node(1).resume()?;
         let plan = String::from_utf8(plan.stdout)?;
         ensure!(plan.contains(&format!("seals the WAL store {url}")), "{plan}");
 
         let refusal = expect_exit(copy.node(1).restore(&["--yes"], "").await?, 1)?;
-        ensure!(refusal.contains(&url) && refusal.contains("copy"), "{refusal}");
+        ensure!(refusal.contains(&url) && refusal.contains("still writing"), "{refusal}");
         load.progress(10).await?;
         load.verify(&cluster).await
     });

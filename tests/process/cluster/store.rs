@@ -125,6 +125,53 @@ fn nothing_is_acknowledged_while_unmounted() {
     });
 }
 
+#[test]
+fn a_cleaner_of_log_files_loses_nothing() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(1).start().await?;
+        let node = cluster.node(1);
+        placed_stream(&cluster, node, "/s").await?;
+        for file in objects(&cluster, "files") {
+            if file.extension().is_some_and(|extension| extension == "log") {
+                fs::remove_file(file)?;
+            }
+        }
+
+        eventually("an append", || async { cluster.client().append(node.url("/s"), "second").await }).await?;
+        node.restart_hard().await?;
+        eventually("both appends", || reads_everywhere(&cluster, "/s", b"first of /s\nsecond")).await
+    });
+}
+
+#[test]
+fn an_idle_node_whose_store_is_gone_is_not_ready() {
+    for has_wal_store in [false, true] {
+        run(async {
+            let cluster = headwater_harness::cluster!().nodes(1).prepare().await?;
+            let node = cluster.node(1);
+            if has_wal_store {
+                let flag = format!("--wal-store={}/wal", cluster.dir().display());
+                node.configure(|settings| settings.args.push(flag));
+            }
+            cluster.start_all().await?;
+            placed_stream(&cluster, node, "/s").await?;
+
+            let away = cluster.dir().join("away");
+            fs::rename(cluster.store_dir(), &away)?;
+            eventually("the node to notice", || async {
+                let ready = node.admin().get("/ready").await?;
+                ensure!(ready.status == 503 && ready.text().contains("shared store"), "{}", ready.describe());
+                Ok(())
+            })
+            .await?;
+
+            fs::rename(&away, cluster.store_dir())?;
+            node.wait_ready().await?;
+            eventually("the append", || reads_everywhere(&cluster, "/s", b"first of /s\n")).await
+        });
+    }
+}
+
 /// Cases: OBJ-04.
 #[test]
 fn a_node_with_another_directory_is_rejected() {

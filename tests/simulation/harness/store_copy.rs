@@ -15,9 +15,15 @@ use std::sync::Arc;
 pub struct StoreLocation {
     pub objects: Arc<InMemory>,
     pub(super) root: PathBuf,
+    /// What a node takes for its location. Each copy has its own, unless a test changes that.
+    pub address: String,
 }
 
 impl StoreLocation {
+    pub(super) fn new(objects: Arc<InMemory>, root: PathBuf) -> StoreLocation {
+        StoreLocation { objects, address: root.display().to_string(), root }
+    }
+
     /// The keys and versions of all objects, except for probes and peer addresses.
     pub async fn contents(&self) -> Vec<(String, Option<String>)> {
         let objects: Vec<_> = self.objects.list(None).try_collect().await.unwrap();
@@ -33,14 +39,14 @@ impl Cluster {
         let used = disk.list(SHARED_MOUNT.as_ref()).unwrap().len();
         let root = Path::new(SHARED_MOUNT).join(format!("store-{used}"));
         disk.create_dir_all(&root).unwrap();
-        StoreLocation { objects: Arc::default(), root }
+        StoreLocation::new(Arc::default(), root)
     }
 
     /// A copy of the cluster's store at this instant.
     pub fn copy_store(&self) -> StoreLocation {
         let root = self.empty_store().root;
         copy_files(&*self.world.env("operator").disk, SHARED_MOUNT.as_ref(), &root);
-        StoreLocation { objects: Arc::new(self.objects.fork()), root }
+        StoreLocation::new(Arc::new(self.objects.fork()), root)
     }
 
     /// Makes the node's future processes use another store, or the cluster's again.
@@ -51,7 +57,12 @@ impl Cluster {
 
     /// Opens the cluster's store.
     pub fn store(&self, env: &Env) -> Store {
-        self.open(&StoreLocation { objects: self.objects.clone(), root: SHARED_MOUNT.into() }, env)
+        self.open(&self.store_location(), env)
+    }
+
+    /// The cluster's store.
+    pub fn store_location(&self) -> StoreLocation {
+        StoreLocation::new(self.objects.clone(), SHARED_MOUNT.into())
     }
 
     pub(super) fn store_of(&self, node: u64, env: &Env) -> Store {
@@ -59,7 +70,8 @@ impl Cluster {
     }
 
     fn open(&self, location: &StoreLocation, env: &Env) -> Store {
-        self.wal.open(self.faults.wrap(location.objects.clone()), &location.root, env)
+        let store = self.wal.open(self.faults.wrap(location.objects.clone()), &location.root, env);
+        store.with_location(&location.address)
     }
 }
 

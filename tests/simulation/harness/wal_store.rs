@@ -25,7 +25,7 @@ pub struct WalStore {
 impl WalStore {
     /// For a node that has it as `--store`.
     pub fn location(&self) -> StoreLocation {
-        StoreLocation { objects: self.objects.clone(), root: self.root.clone() }
+        StoreLocation::new(self.objects.clone(), self.root.clone())
     }
 }
 
@@ -39,7 +39,7 @@ pub struct WalStores {
 impl Cluster {
     /// Puts an empty store at `url`. Handles that are already open keep the previous one.
     pub fn add_wal_store(&self, url: &str, wal: Wal) -> WalStore {
-        let StoreLocation { objects, root } = self.empty_store();
+        let StoreLocation { objects, root, .. } = self.empty_store();
         self.put_wal_store(url, WalStore { objects, faults: Faults::default(), root, wal })
     }
 

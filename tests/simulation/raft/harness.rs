@@ -177,7 +177,7 @@ pub async fn start(world: &World, name: &str, setup: &Setup) -> Node {
     let engine = (setup.placement)().engine();
     let info =
         NodeInfo { engine, protocol: metadata.protocol(), evict_after: settings.evict_after, ..info(name) };
-    let register = Register { session, nonce, continues: None, info };
+    let register = Register { session, nonce, continues: None, info, added: Default::default() };
     for _ in 0..10 {
         match metadata.register(register.clone()).await {
             Ok(()) => return Node { name: name.to_owned(), metadata, hooks, session },

@@ -123,7 +123,13 @@ fn ended_session_is_notified_and_cannot_propose() {
         assert!(matches!(refused, Err(ProposeError::SessionEnded(RetiredBy::Evicted))), "{refused:?}");
         // The process may register a new epoch that continues the old one.
         let session = Session { node: NodeId(2), epoch: Epoch(nodes[1].session.epoch.0 + 1) };
-        let again = Register { session, nonce: 7, continues: Some(nodes[1].session.epoch), info: info("n2") };
+        let again = Register {
+            session,
+            nonce: 7,
+            continues: Some(nodes[1].session.epoch),
+            info: info("n2"),
+            added: Default::default(),
+        };
         nodes[1].metadata.register(again.clone()).await.unwrap();
         assert_eq!(*end.borrow(), None);
         nodes[1].create_stream("/again").await;
@@ -141,6 +147,7 @@ fn ended_session_is_notified_and_cannot_propose() {
             nonce: 8,
             continues: None,
             info: info("n2"),
+            added: Default::default(),
         };
         nodes[2].metadata.register(later).await.unwrap();
         until(|| *end.borrow() == Some(RetiredBy::Replaced)).await;

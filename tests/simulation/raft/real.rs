@@ -65,8 +65,13 @@ async fn member(root: &Path, id: u64, cluster: Option<ClusterId>, join: Vec<Stri
         Transport::new(env.clone(), dir.begin_process(epoch).unwrap(), transport::Settings::default());
     let metadata = Metadata::open(dir, settings, transport, env, waiting, hooks).await.unwrap();
     let session = Session { node: NodeId(id), epoch: Epoch(epoch) };
-    let register =
-        Register { session, nonce: u128::from(id), continues: None, info: info(&format!("n{id}")) };
+    let register = Register {
+        session,
+        nonce: u128::from(id),
+        continues: None,
+        info: info(&format!("n{id}")),
+        added: Default::default(),
+    };
     register_with_retry(&metadata, register).await;
     metadata
 }
@@ -158,6 +163,7 @@ fn repeated_registration_does_not_deadlock() {
                     nonce: u128::from(100 + time),
                     continues: Some(old.epoch),
                     info: info("n2"),
+                    added: Default::default(),
                 };
                 register_with_retry(&second, register).await;
                 done.send(()).unwrap();

@@ -4,6 +4,10 @@ use super::RealEntropy;
 use crate::Entropy;
 use rustix::io::Errno;
 use rustix::time::{ClockId, clock_gettime};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::time::Duration;
 
 fn read(id: ClockId) -> Duration {
@@ -59,7 +63,7 @@ fn id_or_random(id: &str) -> String {
 }
 
 /// Turns direct I/O on or off. Does nothing where it is unsupported.
-pub(super) fn set_direct_io(file: &std::fs::File, enabled: bool) {
+pub(super) fn set_direct_io(file: &File, enabled: bool) {
     #[cfg(target_os = "linux")]
     if let Ok(mut flags) = rustix::fs::fcntl_getfl(file) {
         flags.set(rustix::fs::OFlags::DIRECT, enabled);
@@ -69,8 +73,38 @@ pub(super) fn set_direct_io(file: &std::fs::File, enabled: bool) {
     let _ = (file, enabled);
 }
 
+/// The length of `file`, if `path` resolves to it.
+pub(super) fn len_at(file: &File, path: &Path) -> io::Result<Option<u64>> {
+    #[cfg(target_os = "linux")]
+    if let Ok(len) = len_at_without_times(file, path) {
+        return Ok(len);
+    }
+
+    let held = file.metadata()?;
+    let found = match std::fs::symlink_metadata(path) {
+        Ok(found) => found,
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            return Ok(None);
+        }
+        Err(error) => return Err(error),
+    };
+    let is_same = (found.dev(), found.ino()) == (held.dev(), held.ino());
+    Ok(if is_same { Some(held.len()) } else { None })
+}
+
+/// Once its times were queried, Linux 6.13 and later update a file's inode at the next write, which slows that.
+#[cfg(target_os = "linux")]
+fn len_at_without_times(file: &File, path: &Path) -> Result<Option<u64>, Errno> {
+    use rustix::fs::{AtFlags, CWD, Statx, StatxFlags, statx};
+
+    let identity = |status: &Statx| (status.stx_dev_major, status.stx_dev_minor, status.stx_ino);
+    let held = statx(file, c"", AtFlags::EMPTY_PATH, StatxFlags::INO | StatxFlags::SIZE)?;
+    let found = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::INO)?;
+    Ok(if identity(&found) == identity(&held) { Some(held.stx_size) } else { None })
+}
+
 /// Sets `TCP_NOTSENT_LOWAT`, which accepted sockets inherit. Does nothing on macOS.
-pub(super) fn limit_unsent(socket: &impl std::os::fd::AsFd, bytes: u32) -> std::io::Result<()> {
+pub(super) fn limit_unsent(socket: &impl std::os::fd::AsFd, bytes: u32) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     socket2::SockRef::from(socket).set_tcp_notsent_lowat(bytes)?;
     #[cfg(not(target_os = "linux"))]

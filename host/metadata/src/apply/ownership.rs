@@ -36,7 +36,7 @@ impl Apply<'_> {
         }
 
         self.state.approvals.remove(&id);
-        self.state.renew_lineage_if_restored(id);
+        self.state.renew_lineage_if_due(id);
         let next = StreamEpoch(epoch.0 + 1);
         let by = self.by;
         self.state.change_stream(id, |stream| {

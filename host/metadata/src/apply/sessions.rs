@@ -10,6 +10,7 @@ use crate::health::Evidence;
 use crate::model::*;
 use crate::records::*;
 use crate::state::State;
+use crate::version::V23;
 use std::sync::Arc;
 
 /// Starts a session. A node's epochs only increase, a session never registers twice, and a process that
@@ -34,6 +35,11 @@ pub(super) fn register(state: &mut State, index: u64, register: &Register) -> Co
 
     if known.as_ref().is_some_and(|node| node.live.is_some()) {
         retire(state, index, session.node, RetiredBy::Replaced);
+    }
+
+    if register.added.renews_offsets && state.version >= V23 {
+        // The salt takes the other half of the nonce.
+        state.renew_offsets_on_open((register.nonce >> 64) as u32);
     }
 
     let info = register.info.clone();

@@ -1,7 +1,7 @@
-//! New offset lineages after a restore.
+//! New offset lineages after a restore or a restart.
 
 use super::*;
-use crate::version::{V21, V22};
+use crate::version::{V21, V22, V23};
 use std::collections::BTreeSet;
 
 /// Restores the cluster, and recovers the streams of `old` with `runs`. Returns the next session.
@@ -80,4 +80,21 @@ fn below_version_22_the_lineage_starts_after_the_records_in_the_wal() {
     restore(&mut cluster, first, &wal_ends, &[(id, 0, 5)]);
     assert_eq!(cluster.stream(id).losses, [(Position(5), id)]);
     assert_eq!(cluster.state.first_lineage_since_restore, None, "release 0.1.7 could not read it");
+}
+
+#[test]
+fn a_registration_renews_offsets_only_on_request_and_from_version_23() {
+    for (version, renews_offsets, is_renewed) in [(V23, true, true), (V23, false, false), (V22, true, false)]
+    {
+        let mut cluster = Cluster::at_version(version);
+        let id = cluster.create(session(1, 100), "/s");
+        let before = cluster.stream(id).clone();
+
+        let added = RegisterExtension { renews_offsets };
+        applied(cluster.register(Register { nonce: 1_000 << 64, added, ..registration(1, 200) }));
+        assert_eq!(cluster.stream(id), &before);
+
+        reopen(&mut cluster, session(1, 200), id);
+        assert_eq!(cluster.stream(id).offsets.0 > 1_000, is_renewed);
+    }
 }

@@ -125,7 +125,13 @@ pub(crate) fn info(node: u64, slots: u32) -> NodeInfo {
 
 pub(crate) fn registration(node: u64, epoch: u64) -> Register {
     let nonce = u128::from(epoch) << 64 | u128::from(node);
-    Register { session: session(node, epoch), nonce, continues: None, info: info(node, 1) }
+    Register {
+        session: session(node, epoch),
+        nonce,
+        continues: None,
+        info: info(node, 1),
+        added: Default::default(),
+    }
 }
 
 pub(crate) fn create(name: &str) -> CreateStream {

@@ -43,7 +43,13 @@ impl<'a> Cluster<'a> {
             evict_after: Duration::ZERO,
         };
         let session = Session { node: id, epoch: Epoch(self.state.index() + 1) };
-        self.apply(Entry::Register(Register { session, nonce: 0, continues: None, info }))?;
+        self.apply(Entry::Register(Register {
+            session,
+            nonce: 0,
+            continues: None,
+            info,
+            added: Default::default(),
+        }))?;
         // A node that returns would otherwise keep its earlier settings.
         let slots = Some(node.slots);
         let labels = Some(labels);

@@ -101,6 +101,7 @@ impl Successor {
                 progress,
             )
             .await?;
+            restore.wals.check_pairing()?;
             restore.check_missing_wals().map_err(needs_operator)?;
             restore.loss().map_err(needs_operator)?;
             if !self.has_served {

@@ -1,4 +1,7 @@
 //! Keeps an automatic restore of a copy from sealing a WAL store that the original cluster still uses.
+//!
+//! This catches what the location in the WAL store cannot: a copy at the same path on another machine, and an
+//! original whose release records no location.
 
 use super::{Restore, archive_of};
 use crate::standby::{Answer, Probe};

@@ -11,7 +11,7 @@ use headwater_node_archive::{Archive, Extended};
 use headwater_node_env::Env;
 use headwater_node_metadata::version::{V17, V20};
 use headwater_node_metadata::{Session, State, WalEnds, WalSeq, WalServer};
-use headwater_node_store::{Store, Stores};
+use headwater_node_store::{Pairing, Store, StoreError, Stores};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,6 +33,8 @@ pub(super) struct Wals {
     pub missing: Vec<Damage>,
     /// The sessions whose WAL in a separate store is given up, and the cause.
     lost: BTreeMap<Session, String>,
+    /// Set if a WAL store belongs to a store elsewhere, of which this one may be a copy.
+    paired_elsewhere: Option<StoreError>,
     is_older_copy: bool,
     /// Complete once the WALs are sealed.
     pub ends: WalEnds,
@@ -48,6 +50,7 @@ impl Wals {
             stores,
             missing: Vec::new(),
             lost: BTreeMap::new(),
+            paired_elsewhere: None,
             is_older_copy: false,
             ends: WalEnds::new(),
         }
@@ -63,6 +66,12 @@ impl Wals {
                     continue;
                 }
             };
+            if let Some(location) = &wal.location
+                && let Pairing::Elsewhere(refusal) = store.pairing(archive.store(), &location.url).await?
+            {
+                self.paired_elsewhere = Some(refusal);
+                continue;
+            }
             if wal.locate(store).await?.is_some() || !wal.must_exist(store) {
                 continue;
             }
@@ -77,6 +86,14 @@ impl Wals {
             }
         }
         Ok(())
+    }
+
+    /// Fails if the restore would seal a WAL of a store elsewhere.
+    pub(crate) fn check_pairing(&self) -> Result<(), StoreError> {
+        match &self.paired_elsewhere {
+            Some(refusal) if !self.is_older_copy => Err(refusal.clone()),
+            _ => Ok(()),
+        }
     }
 
     /// The WALs that a restore would seal in separate stores: the URL of each one's store, and where it ends now.

@@ -33,7 +33,7 @@ impl WalStores {
         for location in &new {
             let is_open = self.separate.get(&location.id).is_some_and(Result::is_ok);
             if !is_open && tried.insert((location.id, &location.url)) {
-                let opened = self.own.find_wal(Some(location)).await;
+                let opened = self.own.find_wal_to_read(Some(location)).await;
                 self.separate.insert(location.id, opened.map_err(|error| error.to_string()));
             }
         }

@@ -250,10 +250,14 @@ impl Preparation<'_> {
         let (Some(url), Some(_)) = (self.settings.wal_store(), latest) else {
             return Ok(self.stores.clone());
         };
-        if let Plan::Restore(restore) = plan {
-            store_check::wal_store::check_version(restore.state())?;
-        }
-        wal_store::open(self.env, self.stores, url, dir.has_log()).await
+        let Plan::Restore(restore) = plan else {
+            return wal_store::open(self.env, self.stores, url, dir.has_log()).await;
+        };
+
+        store_check::wal_store::check_version(restore.state())?;
+        let stores = wal_store::open(self.env, self.stores, url, dir.has_log()).await?;
+        retry(self.env, || stores.wal().pairing(&stores.main, url)).await?.check()?;
+        Ok(stores)
     }
 
     async fn try_peer_address(&self) -> Result<(), StartError> {

@@ -5,9 +5,13 @@
 //! - `peers`, `verdict`: before each registration, the peers must see what this node writes
 //! - `contents`: if no peer serves yet, the store must have the newest objects of the metadata
 //! - `wal_store`: the last two for a separate WAL store
+//! - `pairing`: before the first registration, a WAL store must not belong to another copy of the store
+//! - `files`: while the node serves, a directory must keep the store and the file WAL
 //! - `watch`: while the node serves, a store must keep what it has made durable
 
 mod contents;
+pub(crate) mod files;
+pub(crate) mod pairing;
 mod peers;
 pub(crate) mod position;
 mod verdict;
@@ -27,24 +31,33 @@ use verdict::Verdict;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Who has shown that a store is the cluster's.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Witness {
+    /// A node that serves from it.
+    ServingNode,
+    /// The members' data directories, which may have returned to a snapshot together with the store.
+    Metadata,
+}
+
 /// Waits until the store is known to be the cluster's, and fails if it is known not to be.
-pub(crate) async fn verify(parts: &Components) -> Result<(), NodeError> {
+pub(crate) async fn verify(parts: &Components) -> Result<Witness, NodeError> {
     // Planted bug: see tests/simulation/workloads/planted.rs.
     headwater_node_env::fail_point!("bug.skip_store_check", {
-        return Ok(());
+        return Ok(Witness::Metadata);
     });
     let waiting = "cannot register yet: verifying that --store is the cluster's store";
     until_decided(&parts.env, waiting, || round(parts)).await
 }
 
-async fn round(parts: &Components) -> Round {
+async fn round(parts: &Components) -> Round<Witness> {
     if let Err(error) = parts.metadata.barrier().await {
         return Round::Undecided(error.to_string());
     }
     match peers::compare(parts).await {
-        Verdict::InUse => Round::Passed,
+        Verdict::InUse => Round::Passed(Witness::ServingNode),
         Verdict::Agreed => match contents::find_missing(parts).await {
-            Ok(None) => Round::Passed,
+            Ok(None) => Round::Passed(Witness::Metadata),
             Ok(Some(object)) => Round::Outdated(outdated(&format!("it lacks {object}")).into()),
             Err(error) => Round::Undecided(error.to_string()),
         },
@@ -54,8 +67,8 @@ async fn round(parts: &Components) -> Round {
 }
 
 /// The result of checking a store once.
-enum Round {
-    Passed,
+enum Round<T> {
+    Passed(T),
     Outdated(NodeError),
     Different(StartError),
     /// With the cause.
@@ -63,11 +76,11 @@ enum Round {
 }
 
 /// Repeats a check, and logs `waiting` with each new cause.
-async fn until_decided<F: Future<Output = Round>>(
+async fn until_decided<T, F: Future<Output = Round<T>>>(
     env: &Env,
     waiting: &str,
     check: impl Fn() -> F,
-) -> Result<(), NodeError> {
+) -> Result<T, NodeError> {
     let mut differed = false;
     let mut logged = None;
     loop {
@@ -75,7 +88,7 @@ async fn until_decided<F: Future<Output = Round>>(
         // Exiting needs two rounds in a row, each with its own marker.
         let is_confirmed = std::mem::replace(&mut differed, matches!(round, Round::Different(_)));
         match round {
-            Round::Passed => return Ok(()),
+            Round::Passed(result) => return Ok(result),
             Round::Outdated(error) => return Err(error),
             Round::Different(error) if is_confirmed => return Err(error.into()),
             Round::Undecided(cause) if logged.as_ref() != Some(&cause) => {

@@ -13,10 +13,15 @@ use std::time::Duration;
 /// Includes the peer's requests to the store.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Whether Raft has no other member.
+pub(crate) fn is_alone(parts: &Components) -> bool {
+    let status = parts.metadata.status();
+    status.voters == [status.me] && status.learners.is_empty()
+}
+
 /// Writes a marker and asks the other members whether they see it.
 pub(crate) async fn compare(parts: &Components) -> Verdict {
-    let status = parts.metadata.status();
-    if status.voters == [status.me] && status.learners.is_empty() {
+    if is_alone(parts) {
         return Verdict::Agreed;
     }
     let marker = match parts.stores.main.create_marker().await {

@@ -55,7 +55,7 @@ struct Check<'a> {
 }
 
 impl Check<'_> {
-    async fn round(&self) -> Round {
+    async fn round(&self) -> Round<()> {
         let is_in_use = match self.compare().await {
             Verdict::InUse => true,
             Verdict::Agreed => false,
@@ -63,7 +63,7 @@ impl Check<'_> {
             Verdict::Undecided(cause) => return Round::Undecided(cause),
         };
         match self.find_missing(is_in_use).await {
-            Ok(None) => Round::Passed,
+            Ok(None) => Round::Passed(()),
             Ok(Some(wal)) => Round::Outdated(self.outdated(wal).into()),
             Err(cause) => Round::Undecided(cause),
         }

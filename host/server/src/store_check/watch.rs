@@ -68,7 +68,7 @@ async fn record_server(parts: &Components, streams: &Streams, server: WalServer)
 async fn wal_loss(parts: &Components, streams: &Streams) -> StoreError {
     let store = parts.stores.wal();
     let session = streams.session();
-    // A file WAL checks its directory with every write.
+    // `files` looks after a file WAL.
     let has_objects =
         parts.metadata.view().sessions().any(|it| it.session == session && it.info.wal == WalFormat::Objects);
     if !has_objects || !store.keeps_anchors() {

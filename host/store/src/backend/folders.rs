@@ -39,7 +39,16 @@ impl Folders {
 
     /// Creates a file ([`Disk::create_new`]) after preparing its parents.
     pub(crate) fn create(&self, path: &Path, contents: &[Bytes]) -> io::Result<()> {
-        self.with_parent(path, || self.disk.create_new(path, contents))
+        let parent = path.parent().unwrap_or(&self.root);
+        if !self.flushed.lock().contains(parent) {
+            self.prepare(parent)?;
+            self.flushed.lock().insert(parent.to_owned());
+        }
+        self.disk.create_new(path, contents).inspect_err(|error| {
+            if error.kind() == io::ErrorKind::NotFound {
+                self.flushed.lock().remove(parent);
+            }
+        })
     }
 
     /// Runs [`check_free_space`] on the store's disk.
@@ -50,25 +59,24 @@ impl Folders {
 
     /// Creates a directory ([`Disk::make_folder`]) after preparing its parents.
     pub(crate) fn make(&self, path: &Path) -> io::Result<Box<dyn Folder>> {
-        self.with_parent(path, || self.disk.make_folder(path))
+        // Something else may have removed the parents together with an earlier directory.
+        self.prepare(path.parent().unwrap_or(&self.root))?;
+        self.disk.make_folder(path)
+    }
+
+    /// Whether the root is missing or holds no store. A store that has only lost its id can be repaired.
+    pub(crate) fn is_gone(&self) -> bool {
+        let signs =
+            [layout::cluster(), layout::archives(), layout::wal_store_owner()].map(|key| self.path(&key));
+        match self.disk.list(&self.root) {
+            Ok(entries) => !signs.iter().any(|sign| entries.contains(sign)),
+            Err(error) => matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory),
+        }
     }
 
     /// Whether the store is on a local, non-network file system.
     pub(crate) fn is_local(&self) -> io::Result<bool> {
         self.disk.is_local(&self.root)
-    }
-
-    fn with_parent<T>(&self, path: &Path, make: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-        let parent = path.parent().unwrap_or(&self.root);
-        if !self.flushed.lock().contains(parent) {
-            self.prepare(parent)?;
-            self.flushed.lock().insert(parent.to_owned());
-        }
-        make().inspect_err(|error| {
-            if error.kind() == io::ErrorKind::NotFound {
-                self.flushed.lock().remove(parent);
-            }
-        })
     }
 
     /// Ensures that the directory exists and its entry is durable.

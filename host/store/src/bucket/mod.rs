@@ -4,10 +4,12 @@ pub(crate) mod azure;
 mod connector;
 mod credentials;
 pub(crate) mod google;
+mod location;
 mod s3;
 mod settings;
 
 pub(crate) use credentials::Refresher;
+pub(crate) use location::location;
 pub(crate) use s3::{PROFILE_REMEDY, is_express};
 
 use crate::request::throttle::Throttle;

@@ -43,6 +43,7 @@ pub(crate) struct Stats {
     pub wal_flushes: Histogram,
     pub health: Mutex<Health>,
     pub keeps_versions: AtomicBool,
+    pub is_gone: AtomicBool,
     /// The last object that could not be read because of its storage class, and the error.
     pub archived: Mutex<Option<(Path, String)>>,
     /// The last deleted object that the bucket has kept, and its version.

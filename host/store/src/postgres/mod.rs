@@ -5,9 +5,10 @@
 //!
 //! - `url`, `settings`, `password`, `tls`: how to connect
 //! - `connection`, `primary`, `pool`: connections, the server that they lead to, and abandoned statements
-//! - `schema`, `table`, `vacuum`: where the table is, and the statements on it
+//! - `schema`, `access`, `table`, `vacuum`: where the table is, who may use it, and the statements on it
 //! - `error`, `warnings`: messages and remedies
 
+mod access;
 mod connection;
 mod error;
 pub(crate) mod fuzz;
@@ -26,7 +27,7 @@ pub(crate) use error::NETWORK_REMEDY;
 pub(crate) use url::check_no_secrets;
 pub use url::{is_url, url_of_keywords};
 
-use crate::backend::database::{Database, Server};
+use crate::backend::database::{Database, Server, Sharing};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
@@ -62,6 +63,16 @@ impl Postgres {
     ) -> Result<Postgres, String> {
         let settings = Settings::parse(url, &variables.into_iter().collect())?;
         Ok(Postgres { table: Arc::new(Table::new(settings, env)), pin: None })
+    }
+
+    /// Names the table, whoever connects to it and however.
+    pub(crate) fn location(&self) -> String {
+        let Settings { endpoints, database, schema, table, .. } = self.table.settings();
+        let mut hosts = Vec::from_iter(endpoints.iter().map(ToString::to_string));
+        hosts.sort();
+
+        let schema = schema.as_deref().unwrap_or("public");
+        format!("postgres://{}/{database}?table={schema}.{table}", hosts.join(","))
     }
 
     /// Reads in a task, which is aborted if the caller is dropped. Otherwise a suspended read-ahead would keep all
@@ -124,6 +135,10 @@ impl Database for Postgres {
 
     async fn flush(&self, path: &Path) -> Result<()> {
         self.table.flush(path).await.map_err(|error| self.error(error))
+    }
+
+    async fn sharing(&self) -> Result<Option<Sharing>> {
+        self.table.sharing().await.map_err(|error| self.error(error))
     }
 
     fn reconnect(&self) {

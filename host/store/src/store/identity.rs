@@ -5,6 +5,7 @@ use crate::wal::folder;
 use crate::{Store, StoreError, layout};
 use bytes::Bytes;
 use headwater_node_metadata::{ObjectKey, Session};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 const DELETE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -65,6 +66,19 @@ impl Store {
         let is_replaced = compare.await;
         self.delete_marker(marker).await;
         is_replaced
+    }
+
+    /// Whether [`Store::look_for_directory`] has last found the directory of a file store missing or emptied.
+    pub fn is_gone(&self) -> bool {
+        self.stats().is_gone.load(Relaxed)
+    }
+
+    /// Updates [`Store::is_gone`]. Sends no request to a remote store.
+    pub async fn look_for_directory(&self) {
+        let Some(files) = self.backend().files() else { return };
+        let folders = files.folders.clone();
+        let is_gone = self.env().blocking(move || folders.is_gone()).await;
+        self.stats().is_gone.store(is_gone, Relaxed);
     }
 
     /// Whether a cluster has claimed this store for its WALs.

@@ -3,6 +3,7 @@
 pub(crate) mod generation;
 pub(crate) mod id_object;
 pub(crate) mod identity;
+pub(crate) mod pairing;
 pub(crate) mod pinned;
 pub(crate) mod race;
 pub(crate) mod set;
@@ -84,6 +85,8 @@ struct Inner {
     memory: MemoryBudget,
     /// The store is a separate one for WALs.
     is_separate: bool,
+    /// Where the store is, in one spelling and without credentials. `None` for a store in memory.
+    location: Option<Arc<str>>,
 }
 
 impl Inner {
@@ -105,6 +108,7 @@ impl Inner {
             scope: Path::default(),
             memory: MemoryBudget::default(),
             is_separate: false,
+            location: None,
         }
     }
 
@@ -166,6 +170,22 @@ pub enum StoreError {
         /// The expected id.
         wanted: u128,
     },
+    /// A WAL store belongs to a main store at another location, of which this one may be a copy.
+    #[error(
+        "the WAL store {url} belongs to the store at {recorded}, but --store is at {own}. Nothing was fenced. If \
+         --store is a copy, run `headwater restore --older-copy` on it with an empty data directory, and start it \
+         with an empty --wal-store or none. If the store has only moved or has another address, or the WAL store \
+         was copied with it, delete the object `{}` from the WAL store and try again",
+        layout::main_store()
+    )]
+    PairedElsewhere {
+        /// The WAL store.
+        url: Box<str>,
+        /// The locations that it has recorded.
+        recorded: Box<str>,
+        /// The location of this process's main store.
+        own: Box<str>,
+    },
     /// An object cannot be decoded.
     #[error("object {object} is damaged: {reason}")]
     Damaged {
@@ -195,7 +215,8 @@ impl Store {
         Store::reject_credentials(url)?;
         if postgres::is_url(url) {
             let database = Postgres::open(url, settings, env.clone()).map_err(invalid)?;
-            return Ok(Store::from_database(Arc::new(database), env));
+            let location = database.location();
+            return Ok(Store::from_database(Arc::new(database), env).with_location(&location));
         }
 
         let parsed = Url::parse(url).map_err(|error| invalid(error.to_string()))?;
@@ -204,11 +225,18 @@ impl Store {
                 let throttle = Throttle::new(env.clone());
                 let refresh_outage = Arc::<Outage>::default();
                 let refresher = Refresher { provider, env: env.clone(), outage: refresh_outage.clone() };
-                let bucket = bucket::open(&parsed, Vec::from_iter(settings), throttle.clone(), refresher);
+                let settings = Vec::from_iter(settings);
+                let location = Some(bucket::location(&parsed, provider, &settings).into());
+                let bucket = bucket::open(&parsed, settings, throttle.clone(), refresher);
                 let is_express =
                     provider == Provider::S3 && parsed.host_str().is_some_and(bucket::is_express);
                 let backend = Backend::Bucket { provider, is_express };
-                Inner { throttle, refresh_outage, ..Inner::new(bucket.map_err(invalid)?, backend, env) }
+                Inner {
+                    throttle,
+                    refresh_outage,
+                    location,
+                    ..Inner::new(bucket.map_err(invalid)?, backend, env)
+                }
             }
             ("memory", _) => Inner::new(Arc::new(InMemory::new()), Backend::Memory, env),
             ("file", _) => {
@@ -219,7 +247,8 @@ impl Store {
                 let files = Arc::new(files.map_err(|e| invalid(describe(&e)))?);
                 let wal_folders = Some(files.folders.clone());
                 let backend = Backend::Directory(Some(files.clone()));
-                Inner { wal_folders, pinned_cluster, ..Inner::new(files, backend, env) }
+                let location = Some(files.folders.path(&Path::default()).to_string_lossy().into());
+                Inner { wal_folders, pinned_cluster, location, ..Inner::new(files, backend, env) }
             }
             (other, _) => return Err(invalid(unsupported_scheme(other))),
         };
@@ -292,6 +321,11 @@ impl Store {
     /// The node's memory budget.
     pub fn memory(&self) -> MemoryBudget {
         self.inner.memory
+    }
+
+    /// The same store, which WAL stores know to be at `location`.
+    pub fn with_location(&self, location: &str) -> Store {
+        Inner { location: Some(location.into()), ..Inner::clone(&self.inner) }.into_store()
     }
 
     pub(crate) fn for_wals_only(&self) -> Store {
@@ -420,7 +454,7 @@ impl Store {
 
     /// Fails unless the store still returns the pinned cluster id. Detects a swapped store, or a proxy
     /// responding in its place.
-    pub(crate) fn check_cluster(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+    pub fn check_cluster(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
             let Some(wanted) = self.pinned_cluster() else { return Ok(()) };
             match self.cluster_id().await? {

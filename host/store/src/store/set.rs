@@ -140,9 +140,26 @@ impl Stores {
         Stores { separate: Some((WalStore { id, url: url.to_owned() }, store)), ..self.clone() }
     }
 
+    /// Like [`Stores::find_wal_to_read`], for sealing or deleting. Fails if the main store may be a copy of the one
+    /// that the WAL belongs to. For its own WAL store, a node checks that when it starts.
+    pub fn find_wal<'a>(
+        &'a self,
+        location: Option<&'a WalStore>,
+    ) -> BoxFuture<'a, Result<Store, StoreError>> {
+        Box::pin(async move {
+            let store = self.find_wal_to_read(location).await?;
+            if let Some(location) = location
+                && self.separate().is_none_or(|(own, _)| own.id != location.id)
+            {
+                store.pairing(&self.main, &location.url).await?.check()?;
+            }
+            Ok(store)
+        })
+    }
+
     /// The store that holds a session's WAL, given its location in the metadata. Another store than this
     /// process's own is opened with this process's credentials, and must have the recorded id.
-    pub fn find_wal<'a>(
+    pub fn find_wal_to_read<'a>(
         &'a self,
         location: Option<&'a WalStore>,
     ) -> BoxFuture<'a, Result<Store, StoreError>> {

@@ -125,6 +125,10 @@ pub enum WalError {
         /// The seal's sequence number.
         at: WalSeq,
     },
+    /// Something else has removed, replaced or truncated this path of a file WAL. Nothing more is acknowledged, but
+    /// the session can still commit what was.
+    #[error("the write-ahead log at {0} was removed or changed")]
+    Removed(Arc<str>),
     /// An invariant was violated or an fsync failed, ending the session.
     #[error("the write-ahead log failed: {0}")]
     Failed(Arc<str>),

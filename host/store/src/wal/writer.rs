@@ -301,7 +301,7 @@ impl Wal {
 
     /// Proves that the WAL was unsealed at some point after this call.
     ///
-    /// A file WAL checks its directory. An object WAL waits for the in-order acknowledgement of a new object
+    /// A file WAL checks its path. An object WAL waits for the in-order acknowledgement of a new object
     /// (empty if no records are queued), which all waiting callers share.
     pub async fn prove(&self) -> Result<(), WalError> {
         let Some(check) = self.shared.log.check() else { return self.write_group().await.map(drop) };
@@ -333,6 +333,25 @@ impl Wal {
         self.shared.ended.subscribe()
     }
 
+    /// Ends a file WAL that is no longer in the store.
+    pub async fn look_for_removal(&self) {
+        let Some(check) = self.shared.log.check() else { return };
+        if matches!(check.await, Err(WalError::Removed(_))) {
+            // Only the flusher can end it so that no group in flight becomes durable afterwards.
+            let _ = self.write_group().await;
+        }
+    }
+
+    /// Resolves if the WAL ends with [`WalError::Removed`].
+    pub async fn removed(&self) -> WalError {
+        let mut ended = self.ended();
+        let end = ended.wait_for(Option::is_some).await.ok().and_then(|end| end.clone());
+        match end {
+            Some(error @ WalError::Removed(_)) => error,
+            _ => std::future::pending().await,
+        }
+    }
+
     /// Flushes submitted records and stops the WAL.
     pub async fn shutdown(&self) {
         self.shared.queue.lock().closing = true;
@@ -346,7 +365,9 @@ impl Wal {
     pub async fn abandon(&self) -> bool {
         self.shared.queue.lock().abandoned = true;
         self.shared.wake.notify_one();
-        self.ended().wait_for(Option::is_some).await.is_ok_and(|end| *end == Some(WalError::Shutdown))
+        let is_final =
+            |end: &Option<WalError>| matches!(end, Some(WalError::Shutdown | WalError::Removed(_)));
+        self.ended().wait_for(Option::is_some).await.is_ok_and(|end| is_final(&end))
     }
 
     /// Returns a snapshot of the counters.

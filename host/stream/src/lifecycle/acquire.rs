@@ -41,6 +41,12 @@ type Opening = watch::Receiver<Option<Result<(), StreamError>>>;
 #[derive(Default)]
 pub(crate) struct Openers(Mutex<BTreeMap<StreamId, Opening>>);
 
+impl Openers {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+}
+
 /// Why a stream is opened.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {

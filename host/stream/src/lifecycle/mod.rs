@@ -12,3 +12,4 @@ pub(crate) mod place;
 pub mod recover;
 pub(crate) mod release;
 pub(crate) mod step;
+mod stop;

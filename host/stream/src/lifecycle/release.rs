@@ -14,7 +14,6 @@ use crate::open::{Ended, OpenStream, Phase};
 use headwater_node_env::{count, fail_point};
 use headwater_node_metadata::{Command, Ownership, Renewal, Stream, StreamId};
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// Maximum concurrent releases.
@@ -219,47 +218,5 @@ impl Inner {
             released += usize::from(matches!(result, Ok(true)));
         }
         released
-    }
-
-    /// Stops waiting for a separate WAL store after `delay`. The streams are then released at their durable end,
-    /// so that no successor needs that store. Records that reach it later belong to an earlier stream epoch.
-    /// Never resolves.
-    async fn abandon_wal(&self, delay: Duration) {
-        if self.stores.separate().is_some() {
-            self.env.clock.sleep(delay).await;
-            while self.wal.abandon().await {
-                self.registry.all().iter().for_each(|stream| stream.discard_undurable());
-                self.env.clock.sleep(Duration::from_millis(100)).await;
-            }
-        }
-        std::future::pending().await
-    }
-
-    pub(crate) async fn shutdown(self: &Arc<Self>, limit: Duration) -> bool {
-        self.stopping.send_replace(true);
-        let release = async {
-            loop {
-                let all = self.registry.all();
-                if all.is_empty() || *self.ended.borrow() {
-                    break;
-                }
-                if self.release_all(all).await == 0 {
-                    self.env.clock.sleep(Duration::from_millis(20)).await;
-                }
-            }
-            self.wal.shutdown().await;
-        };
-        let flushed = self.env.timeout(limit, async {
-            tokio::select! {
-                biased;
-                () = release => {}
-                () = self.abandon_wal(limit / 2) => {}
-            }
-        });
-        let done = flushed.await.is_some() && self.registry.len() == 0;
-        self.ended.send_replace(true);
-        self.memory.close();
-        self.registry.end_all(Ended::Fenced);
-        done
     }
 }

@@ -47,7 +47,7 @@ impl Fixture {
             lock: LockIdentity { boot: "b".into(), device: 1, inode: 1 },
             evict_after: std::time::Duration::from_secs(5),
         };
-        let register = Register { session, nonce: 1, continues: None, info };
+        let register = Register { session, nonce: 1, continues: None, info, added: Default::default() };
         let index = self.state.index() + 1;
         let outcomes = self.state.apply(index, &Entry::Register(register), &NativePlacement);
         assert!(matches!(outcomes[..], [Outcome::Applied(_)]), "{outcomes:?}");

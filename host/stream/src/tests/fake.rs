@@ -137,7 +137,13 @@ impl Cluster {
             lock: LockIdentity { boot: "b".into(), device: 1, inode: node },
             evict_after: Duration::from_secs(5),
         };
-        let outcomes = self.apply(&Entry::Register(Register { session, nonce, continues: None, info }));
+        let outcomes = self.apply(&Entry::Register(Register {
+            session,
+            nonce,
+            continues: None,
+            info,
+            added: Default::default(),
+        }));
         assert!(matches!(outcomes[..], [Outcome::Applied(_)]), "{outcomes:?}");
 
         let log = Arc::new(FakeLog {

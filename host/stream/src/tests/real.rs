@@ -66,7 +66,7 @@ async fn start(world: &World, objects: &Arc<InMemory>) -> Node {
         lock,
         evict_after: Duration::from_secs(5),
     };
-    let register = Register { session, nonce, continues: None, info };
+    let register = Register { session, nonce, continues: None, info, added: Default::default() };
     while let Err(error) = metadata.register(register.clone()).await {
         assert!(matches!(error, headwater_node_raft::RegisterError::Unavailable(_)), "{error}");
     }

@@ -16,6 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 
+const WAL_REMOVED: &str = "the node's write-ahead log was removed from the store";
+
 /// How long an out-of-order producer request waits for its predecessors. Requests are reordered when they use
 /// different connections or routes.
 const REORDER_TIMEOUT: Duration = Duration::from_millis(200);
@@ -185,6 +187,7 @@ impl Inner {
     fn ticket_result(&self, ticket: Option<Result<impl Sized, WalError>>) -> Result<(), StreamError> {
         match ticket {
             Some(Ok(_)) => Ok(()),
+            Some(Err(WalError::Removed(_))) => Err(StreamError::OutcomeUnknown(WAL_REMOVED)),
             // A successor may still have found the record, whether or not the WAL was sealed.
             Some(Err(error)) => Err(StreamError::OutcomeUnknown(match self.wal_error(error) {
                 StreamError::Fenced => "this node was fenced, and its streams fail over to another node",
@@ -201,6 +204,7 @@ impl Inner {
                 StreamError::Fenced
             }
             WalError::TooLarge { limit, .. } => StreamError::TooLarge { limit: limit as u64 },
+            WalError::Removed(_) => StreamError::unavailable(WAL_REMOVED),
             WalError::Shutdown => StreamError::unavailable("the node is stopping"),
         }
     }

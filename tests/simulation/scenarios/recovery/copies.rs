@@ -1,9 +1,12 @@
-//! A restore from a copy of the store, which nobody has declared as one, issues no offset again.
+//! A cluster that continues from a copy or a snapshot, which nobody has declared as one, issues no offset again.
 
-use crate::harness::{Cluster, Container, Wal, machine, retry, url};
+use crate::harness::{Cluster, Container, NODES, Wal, machine, retry, sleep_ms, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::Response;
+use headwater_node_metadata::Stream;
+use std::time::Duration;
+use tokio::time::Instant;
 
 const STREAMS: [&str; 3] = ["/open", "/idle", "/unwritten"];
 const LATER_STREAM: &str = "/later";
@@ -69,14 +72,20 @@ async fn create_streams(cluster: &Cluster, host: u64) -> Result<()> {
     append(cluster, host, "/idle", "committed,").await.map(drop)
 }
 
+/// Leaves an append only in the WAL, and returns each stream with its tail.
+async fn log_an_append(cluster: &Cluster, host: u64) -> Result<Vec<(&'static str, String)>> {
+    append(cluster, host, "/open", "logged,").await?;
+
+    let mut tails = Vec::new();
+    for stream in STREAMS {
+        tails.push((stream, tail(cluster, host, stream).await?));
+    }
+    Ok(tails)
+}
+
 /// Copies the store while an append is only in the WAL, and lets the original go on. Later nodes get the copy.
 async fn copy_and_go_on(cluster: &mut Cluster, host: u64) -> Result<Offsets> {
-    append(cluster, host, "/open", "logged,").await?;
-    let mut copied = Vec::new();
-    for stream in STREAMS {
-        copied.push((stream, tail(cluster, host, stream).await?));
-    }
-
+    let copied = log_an_append(cluster, host).await?;
     let copy = cluster.copy_store();
     let lost = continue_streams(cluster, host, "lost").await?;
     for later_host in [1, 3] {
@@ -160,4 +169,122 @@ fn offsets_and_entity_tags_outlive_deployments() {
         }
         Ok(())
     });
+}
+
+async fn start_together(cluster: &mut Cluster, nodes: &[u64]) -> Result<()> {
+    for node in nodes {
+        cluster.try_start(cluster.config(*node)).await?;
+    }
+    for node in nodes {
+        cluster.wait_until_serving(*node).await;
+    }
+    Ok(())
+}
+
+/// Takes a snapshot of the store and the data directories, goes on, and returns to the snapshot.
+async fn return_to_a_snapshot(cluster: &mut Cluster, nodes: &[u64], is_stopped: bool) -> Result<Offsets> {
+    let copied = log_an_append(cluster, 1).await?;
+    if is_stopped {
+        nodes.iter().for_each(|node| cluster.signal_stop(*node));
+        for node in nodes {
+            cluster.wait_for_exit(*node).await?;
+        }
+    }
+
+    let mut store = cluster.copy_store();
+    store.address = cluster.store_location().address;
+    let disks = Vec::from_iter(nodes.iter().map(|node| cluster.world.disk(&machine(*node)).image()));
+    if is_stopped {
+        start_together(cluster, nodes).await?;
+    }
+    let lost = continue_streams(cluster, 1, "lost").await?;
+
+    for (node, image) in nodes.iter().zip(disks) {
+        cluster.kill(*node);
+        cluster.world.disk(&machine(*node)).restore(image);
+        cluster.set_store(*node, Some(&store));
+    }
+    start_together(cluster, nodes).await?;
+    Ok(Offsets { copied, lost })
+}
+
+#[test]
+fn a_snapshot_of_the_store_and_the_data_directories_reuses_no_offset() {
+    for (wal, nodes) in [(Wal::Files, &NODES[..1]), (Wal::Files, &NODES[..]), (Wal::Objects, &NODES[..])] {
+        for is_stopped in [false, true] {
+            scenario_on(wal, async |cluster| {
+                cluster.bootstrap(nodes.len() as u64).await;
+                create_streams(cluster, 1).await?;
+                let offsets = return_to_a_snapshot(cluster, nodes, is_stopped).await?;
+                offsets.check(cluster, 1).await.with_context(|| format!("{nodes:?}, stopped: {is_stopped}"))
+            });
+        }
+    }
+}
+
+fn row(cluster: &Cluster, stream: &str) -> Result<Stream> {
+    let view = cluster.parts(1).metadata.view();
+    Ok(Stream::clone(view.stream_by_name(stream).context("no stream")?))
+}
+
+#[test]
+fn a_restart_of_one_node_of_three_renews_no_offsets() {
+    scenario_on(Wal::Files, async |cluster| {
+        cluster.start_three(2).await?;
+        create_streams(cluster, 1).await?;
+        for node in NODES {
+            if node == 2 {
+                cluster.kill(node);
+            } else {
+                cluster.stop(node).await;
+            }
+            cluster.restart(node).await?;
+            append(cluster, node, "/idle", "x").await?;
+        }
+
+        let stream = row(cluster, "/idle")?;
+        ensure!(stream.offsets == stream.id, "{stream:?}");
+        Ok(())
+    });
+}
+
+async fn time_append(cluster: &Cluster, stream: &str) -> Result<Duration> {
+    // No earlier write may be in the way.
+    sleep_ms(15_000).await;
+    let start = Instant::now();
+    append(cluster, 1, stream, "x").await?;
+    Ok(start.elapsed())
+}
+
+#[test]
+fn a_restart_costs_an_idle_stream_nothing_and_a_first_append_one_round_trip_at_most() {
+    const ROUND_TRIP: Duration = Duration::from_millis(100);
+    for nodes in [&NODES[..1], &NODES[..]] {
+        scenario_on(Wal::Objects, async |cluster| {
+            cluster.base_store_latency = ROUND_TRIP;
+            cluster.bootstrap(nodes.len() as u64).await;
+            create_streams(cluster, 1).await?;
+            let first_open = time_append(cluster, "/open").await?;
+
+            let owner = cluster.agreed_owner("/open").await?;
+            let streams = cluster.parts(owner).streams.load_full().context("no session")?;
+            streams.release(row(cluster, "/open")?.id).await?;
+            let later_open = time_append(cluster, "/open").await?;
+
+            let idle = row(cluster, "/idle")?;
+            nodes.iter().for_each(|node| cluster.kill(*node));
+            start_together(cluster, nodes).await?;
+
+            for (stream, usual) in [("/unwritten", first_open), ("/open", later_open)] {
+                let took = time_append(cluster, stream).await?;
+                println!("{nodes:?} {stream}: {usual:?} before the restart, {took:?} after it");
+                ensure!(took < usual + ROUND_TRIP * 3 / 2, "{stream}: {took:?}, and usually {usual:?}");
+                let row = row(cluster, stream)?;
+                ensure!(row.offsets != row.id, "{stream} was not renewed");
+            }
+            let after = row(cluster, "/idle")?;
+            ensure!((after.offsets, after.losses, after.epoch) == (idle.offsets, idle.losses, idle.epoch));
+            Ok(())
+        });
+    }
 }

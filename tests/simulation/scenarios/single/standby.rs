@@ -163,8 +163,9 @@ fn a_busy_wal_store_is_taken_over_without_a_network_but_not_from_a_copy() {
 
         writer.run(cluster, 2, Duration::from_secs(1)).await;
 
-        // The copy is a replica, which receives the answers to the standby.
-        let copy = cluster.copy_store();
+        // The copy is a replica at the same path of another machine, and receives the answers to the standby.
+        let mut copy = cluster.copy_store();
+        copy.address = cluster.store_location().address;
         cluster.set_store(3, Some(&copy));
         cluster.world.cut(&machine(2), &machine(3));
         let mut refused = cluster.new_container(3);

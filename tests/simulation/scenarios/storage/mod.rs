@@ -4,6 +4,7 @@ mod ageing;
 mod background_requests;
 mod database_failover;
 mod metadata_disk;
+mod removed_wal;
 mod storage_class;
 mod store_faults;
 mod stragglers;

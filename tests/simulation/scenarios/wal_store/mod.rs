@@ -1,5 +1,6 @@
 //! A cluster whose WALs are in a separate store.
 
+mod copies;
 mod identity;
 mod moves;
 mod outages;

@@ -62,7 +62,14 @@ impl History {
             lock: LockIdentity { boot: "ageing".into(), device: 1, inode: 1 },
             evict_after: Duration::from_secs(5),
         };
-        self.apply(Entry::Register(Register { session, nonce: 1, continues: None, info })).map(drop)
+        self.apply(Entry::Register(Register {
+            session,
+            nonce: 1,
+            continues: None,
+            info,
+            added: Default::default(),
+        }))
+        .map(drop)
     }
 
     /// Another history that starts now and shares nothing.

@@ -4,7 +4,7 @@ use super::SimDisk;
 use crate::DiskFile;
 use crate::sim::mix;
 use parking_lot::Mutex;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, io};
 
@@ -126,6 +126,13 @@ impl SimFile {
 impl DiskFile for SimFile {
     fn len(&self) -> io::Result<u64> {
         self.disk.access(&self.path, |_| Ok(self.file.lock().current.len as u64))
+    }
+
+    fn len_at(&self, path: &Path) -> io::Result<Option<u64>> {
+        self.disk.access(path, |volume| {
+            let is_same = volume.files.get(path).is_some_and(|found| Arc::ptr_eq(found, &self.file));
+            Ok(if is_same { Some(self.file.lock().current.len as u64) } else { None })
+        })
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {

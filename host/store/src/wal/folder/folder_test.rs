@@ -454,6 +454,9 @@ impl DiskFile for FaultyFile {
     fn len(&self) -> io::Result<u64> {
         self.file.len()
     }
+    fn len_at(&self, path: &Path) -> io::Result<Option<u64>> {
+        self.file.len_at(path)
+    }
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         refuse(&self.passing)?;
         let hits = offset < self.bad.end && self.bad.start < offset + buffer.len() as u64;

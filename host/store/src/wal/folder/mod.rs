@@ -1,8 +1,8 @@
 //! The file WAL: fixed-size segments in a local directory, one fsync per group, sealed by renaming the
 //! directory.
 //!
-//! Invariant: the owner acknowledges a group only if, after the fsync, the path still resolves to the
-//! directory it holds open. A successor renames first and reads afterwards. A rename before the check
+//! Invariant: the owner acknowledges a group only if, after the fsync, the segment's path still resolves to
+//! the file that it holds open. A successor renames first and reads afterwards. A rename before the check
 //! prevents the acknowledgement, and after the check the successor reads the synced group.
 //!
 //! The directory is created once, before the session registers. Nothing recreates its path: files are created

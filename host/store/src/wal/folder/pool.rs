@@ -50,15 +50,19 @@ impl SegmentPool {
         self.folder.remove(&name)?;
 
         let spare = self.state.lock().spares.pop_if(|_| len == SEGMENT);
-        let file = match spare {
-            Some(spare) => {
-                self.folder.rename(&spare, &name).inspect_err(|_| drop(self.folder.remove(&spare)))?;
-                self.folder.open(&name)?
-            }
+        let file = match spare.map(|spare| self.reuse(&spare, &name)) {
+            // Something else may have removed the spare.
+            Some(Err(error)) if error.kind() == io::ErrorKind::NotFound => self.create(&name, len)?,
+            Some(reused) => reused?,
             None => self.create(&name, len)?,
         };
         self.state.lock().used.push_back((seq.0, len));
         Ok(file)
+    }
+
+    fn reuse(&self, spare: &str, name: &str) -> io::Result<Box<dyn DiskFile>> {
+        self.folder.rename(spare, name).inspect_err(|_| drop(self.folder.remove(spare)))?;
+        self.folder.open(name)
     }
 
     /// Creates a spare if there is none.

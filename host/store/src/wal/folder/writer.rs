@@ -1,22 +1,22 @@
 //! Appends groups to the segments of a file WAL through an open directory handle.
 
-use super::SEGMENT;
 use super::buffer::WriteBuffer;
 use super::pool::SegmentPool;
 use super::segment::aligned;
-use crate::Pinned;
+use super::{SEGMENT, name};
 use crate::error::failure::{FailureKind, Reason};
 use crate::metrics::health::Activity;
 use crate::store::Store;
 use crate::wal::WalError;
 use crate::wal::log::Log;
+use crate::{Pinned, layout};
 use bytes::Bytes;
 use headwater_node_env::serial::{SerialExecutor, WaitMode};
 use headwater_node_env::{BoxFuture, DiskFile, Folder, fail_point_blocking, is_flush_failure};
 use headwater_node_metadata::{Session, WalSeq};
 use parking_lot::Mutex;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -36,6 +36,8 @@ pub(crate) struct FolderLog {
 struct Shared {
     pool: SegmentPool,
     path: PathBuf,
+    /// Where the directory is once it is sealed.
+    sealed_path: PathBuf,
     state: Mutex<State>,
     /// The newest group. Readable without locking `state`, which is held during fsync.
     last: AtomicU64,
@@ -49,6 +51,7 @@ struct State {
 
 struct ActiveSegment {
     file: Box<dyn DiskFile>,
+    path: PathBuf,
     len: u64,
     offset: u64,
     /// The first group that must start another segment.
@@ -63,7 +66,8 @@ enum Failure {
 impl FolderLog {
     /// `folder` is the handle held since the session's directory was created.
     pub(crate) fn new(store: &Store, session: Session, folder: Box<dyn Folder>, path: PathBuf) -> FolderLog {
-        let shared = Arc::new(Shared::new(folder, path));
+        let sealed_path = store.file_path(&layout::sealed_folder(session)).unwrap_or_default();
+        let shared = Arc::new(Shared::new(folder, path, sealed_path));
         let executor = SerialExecutor::new(store.env().clone());
         let log = FolderLog { store: store.clone(), session, executor, shared };
         log.prepare();
@@ -126,7 +130,7 @@ impl FolderLog {
     async fn check_unsealed(&self) -> Result<(), WalError> {
         let shared = self.shared.clone();
         let at = WalSeq(self.shared.last.load(Ordering::Relaxed));
-        let checked = self.store.env().spawn_blocking(move || shared.check(at)).await;
+        let checked = self.store.env().spawn_blocking(move || shared.check_between_writes(at)).await;
         match checked {
             Ok(Err(Failure::Permanent(error))) => Err(error),
             Ok(Err(Failure::Transient(reason))) => Err(WalError::Failed(reason.to_string().into())),
@@ -178,8 +182,14 @@ impl Log for FolderLog {
 }
 
 impl Shared {
-    fn new(folder: Box<dyn Folder>, path: PathBuf) -> Shared {
-        Shared { pool: SegmentPool::new(folder), path, state: Mutex::default(), last: AtomicU64::new(0) }
+    fn new(folder: Box<dyn Folder>, path: PathBuf, sealed_path: PathBuf) -> Shared {
+        Shared {
+            pool: SegmentPool::new(folder),
+            path,
+            sealed_path,
+            state: Mutex::default(),
+            last: AtomicU64::new(0),
+        }
     }
 
     /// Writes and syncs a group, then checks for a seal. Returns true if a new segment was started.
@@ -192,22 +202,26 @@ impl Shared {
             state.current.as_ref().is_some_and(|file| file.offset + size <= file.len && seq.0 < file.until);
         if !fits {
             let len = size.max(SEGMENT);
-            let file = self.pool.start(seq, len).map_err(failure)?;
+            let file = match self.pool.start(seq, len) {
+                Ok(file) => file,
+                Err(error) => return self.check_folder(seq).and(Err(failure(error))),
+            };
             file.bypass_cache();
-            state.current = Some(ActiveSegment { file, len, offset: 0, until: u64::MAX });
+            let path = self.path.join(name(seq.0));
+            state.current = Some(ActiveSegment { file, path, len, offset: 0, until: u64::MAX });
         }
 
         if let Some(current) = &mut state.current {
             state.buffer.write(&*current.file, current.offset, parts).map_err(failure)?;
             // Planted bug: see tests/simulation/workloads/planted.rs.
             fail_point_blocking!("bug.ack_before_sync", {
-                self.check(seq)?;
+                self.check(current, seq)?;
                 current.offset += size;
                 return Ok(!fits);
             });
             current.file.sync().map_err(|error| failed(&error))?;
             fail_point_blocking!("store.wal.before_check");
-            self.check(seq)?;
+            self.check(current, seq)?;
             current.offset += size;
         }
         Ok(!fits)
@@ -230,13 +244,38 @@ impl Shared {
     }
 
     /// The fencing check that must precede every acknowledgement.
-    fn check(&self, at: WalSeq) -> Result<(), Failure> {
-        match self.pool.folder.is_at(&self.path) {
-            Ok(true) => Ok(()),
-            Ok(false) => Err(Failure::Permanent(WalError::Fenced { at })),
-            Err(error) => Err(Failure::Transient(format!("{}: {error}", self.path.display()).into())),
+    fn check(&self, segment: &ActiveSegment, at: WalSeq) -> Result<(), Failure> {
+        let len = segment.file.len_at(&segment.path).map_err(|error| lookup_failed(&segment.path, &error))?;
+        if len == Some(segment.len) { Ok(()) } else { Err(self.explain_absence(&segment.path, at)) }
+    }
+
+    /// Does not wait for a write in progress, which checks its segment itself.
+    fn check_between_writes(&self, at: WalSeq) -> Result<(), Failure> {
+        let state = self.state.try_lock();
+        match state.as_ref().and_then(|state| state.current.as_ref()) {
+            Some(segment) => self.check(segment, at),
+            None => self.check_folder(at),
         }
     }
+
+    fn check_folder(&self, at: WalSeq) -> Result<(), Failure> {
+        let is_there =
+            self.pool.folder.is_at(&self.path).map_err(|error| lookup_failed(&self.path, &error))?;
+        if is_there { Ok(()) } else { Err(self.explain_absence(&self.path, at)) }
+    }
+
+    /// Tells a seal from anything else that has taken `path` away.
+    fn explain_absence(&self, path: &Path, at: WalSeq) -> Failure {
+        match self.pool.folder.is_at(&self.sealed_path) {
+            Ok(true) => Failure::Permanent(WalError::Fenced { at }),
+            Ok(false) => Failure::Permanent(WalError::Removed(path.display().to_string().into())),
+            Err(error) => lookup_failed(&self.sealed_path, &error),
+        }
+    }
+}
+
+fn lookup_failed(path: &Path, error: &io::Error) -> Failure {
+    Failure::Transient(format!("{}: {error}", path.display()).into())
 }
 
 fn failed(error: &io::Error) -> Failure {
@@ -261,7 +300,6 @@ fn failure(error: io::Error) -> Failure {
 mod tests {
     use super::*;
     use std::collections::BTreeSet;
-    use std::path::Path;
     use std::sync::Barrier;
     use std::sync::atomic::AtomicUsize;
 
@@ -281,7 +319,7 @@ mod tests {
         }
 
         fn log(&self) -> Shared {
-            Shared::new(Box::new(self.clone()), PathBuf::new())
+            Shared::new(Box::new(self.clone()), PathBuf::new(), PathBuf::new())
         }
     }
 
