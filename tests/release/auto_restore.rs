@@ -10,7 +10,7 @@ use headwater_harness::{Client, eventually, files_below};
 use std::fs;
 
 test_releases!(
-    e64c2242: restarts_a_killed_node,
+    [e64c2242, b79ebaf6]: restarts_a_killed_node,
     replaces_a_killed_node,
     restores_a_killed_node_by_hand,
     restarts_after_interrupted_restores,

@@ -1,8 +1,15 @@
 //! Takes the upgrade steps of the changelog in a recorded step, as a user of that release would.
 
+use crate::fixtures::Release;
 use crate::transcript::Step;
 
-pub fn follow(step: &mut Step) {
+pub fn follow(release: Release, step: &mut Step) {
+    if release.predates_0_2() {
+        follow_0_2(step);
+    }
+}
+
+fn follow_0_2(step: &mut Step) {
     // This was the default.
     if step.expect["json"]["auth"] == "none" {
         step.env.insert("HEADWATER_AUTH".to_owned(), "none".to_owned());
@@ -19,6 +26,13 @@ pub fn follow(step: &mut Step) {
         step.cli += " --force";
     } else if is_unchecked && step.expect["json"]["passed"] == false {
         step.expect["code"] = 1.into();
+    }
+
+    // Clients got the message of a panic.
+    if let Some(detail) = step.expect.pointer_mut("/body/detail")
+        && detail.as_str().is_some_and(|text| text.contains("refused the stream: the policy failed"))
+    {
+        *detail = "the placement policy failed".into();
     }
 
     // A rehearsal now also warns of the requests that it makes up.

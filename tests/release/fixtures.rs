@@ -1,7 +1,7 @@
 //! The releases, access to their fixtures, and the guard against changing them.
 
 use anyhow::{Context, Result, ensure};
-use headwater_node_metadata::version::{V14, V15, V16, V17, V18, V19, V20, V21};
+use headwater_node_metadata::version::{V14, V15, V16, V17, V18, V19, V20, V21, V22};
 use headwater_node_policy::digest_of;
 use serde::de::DeserializeOwned;
 use std::fs;
@@ -101,6 +101,14 @@ pub const RELEASE_2E83B061: Release = Release {
     checksums: "a41fcb419325706650c329ff3215d6f297373d904b58f20c7a4e4794c3a9338f",
 };
 
+pub const RELEASE_B79EBAF6: Release = Release {
+    commit: "b79ebaf6",
+    version: "0.2.0",
+    cluster_version: V22,
+    database_started: None,
+    checksums: "bb138f39a85c9e75efcf53d011090f40378aa9ab093ed1b7bfa53cb8a227f170",
+};
+
 /// The binary of the previous release, which only the long tests have.
 pub fn previous_binary() -> Result<PathBuf> {
     let path = std::env::var_os("HEADWATER_TEST_PREVIOUS_BINARY");
@@ -121,7 +129,7 @@ macro_rules! test_releases {
         $($crate::fixtures::test_releases!(@$releases $test);)+
     };
     (@all $test:ident) => {
-        $crate::fixtures::test_releases!(@[until_c0fca0aa, r0dd7ace6, r2e83b061] $test);
+        $crate::fixtures::test_releases!(@[until_c0fca0aa, r0dd7ace6, r2e83b061, b79ebaf6] $test);
     };
     (@until_c0fca0aa $test:ident) => {
         $crate::fixtures::test_releases!(@[until_7075317b, c0fca0aa] $test);
@@ -162,6 +170,9 @@ macro_rules! test_releases {
     (@r2e83b061 $test:ident) => {
         $crate::fixtures::test_releases!(@one $test, release_2e83b061, RELEASE_2E83B061);
     };
+    (@b79ebaf6 $test:ident) => {
+        $crate::fixtures::test_releases!(@one $test, release_b79ebaf6, RELEASE_B79EBAF6);
+    };
     (@one $test:ident, $name:ident, $release:ident) => {
         #[tokio::test]
         async fn $name() -> anyhow::Result<()> {
@@ -174,6 +185,11 @@ pub(crate) use test_releases;
 impl Release {
     pub fn path(self, name: &str) -> PathBuf {
         Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/release").join(self.commit).join(name)
+    }
+
+    /// Whether it is older than 0.2.0, which rebuilt the shipped policies and changed many defaults.
+    pub fn predates_0_2(self) -> bool {
+        self.cluster_version < V22
     }
 
     /// The directory of its components. A release that changed none has no copy of them.

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 
 test_releases!(
-    [since_f6034de6, da8f3764, e64c2242, r7075317b, c0fca0aa, r0dd7ace6, r2e83b061]:
+    [since_f6034de6, da8f3764, e64c2242, r7075317b, c0fca0aa, r0dd7ace6, r2e83b061, b79ebaf6]:
     released_arguments_are_still_offered
 );
 

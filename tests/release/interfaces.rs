@@ -22,8 +22,8 @@ test_releases!(
 );
 test_releases!(since_089f542: released_component_makes_the_same_decisions);
 test_releases!(all: the_binary_and_the_chart_have_a_new_version);
-test_releases!([da8f3764, e64c2242, r7075317b, c0fca0aa, r0dd7ace6, r2e83b061]: added_commands_routes_and_metrics);
-test_releases!(since_d5eec1cb: wit_interfaces_are_unchanged);
+test_releases!([da8f3764, e64c2242, r7075317b, c0fca0aa, r0dd7ace6, r2e83b061, b79ebaf6]: added_commands_routes_and_metrics);
+test_releases!([since_d5eec1cb, b79ebaf6]: wit_interfaces_are_unchanged);
 
 #[rustfmt::skip]
 const VOLATILE: &[&str] = &[

@@ -35,3 +35,4 @@ released_policy!(policy_3b67e78, "3b67e78/policy/lib.rs");
 released_policy!(policy_d5eec1cb, "d5eec1cb/policy/lib.rs");
 released_policy!(policy_f6034de6, "f6034de6/policy/lib.rs");
 released_policy!(policy_e64c2242, "e64c2242/policy/lib.rs");
+released_policy!(policy_b79ebaf6, "b79ebaf6/policy/lib.rs");

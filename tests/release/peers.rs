@@ -21,9 +21,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::timeout;
 
-test_releases!([until_c0fca0aa, r2e83b061]: leads_a_release_node);
-test_releases!([until_7075317b, r2e83b061]: rejects_an_unsupported_rpc, follows_a_release_leader_to_the_same_state);
-test_releases!([r0dd7ace6, r2e83b061]: reports_the_same_classes_of_requests, pushes_the_same_frames);
+test_releases!([until_c0fca0aa, r2e83b061, b79ebaf6]: leads_a_release_node);
+test_releases!([until_7075317b, r2e83b061, b79ebaf6]: rejects_an_unsupported_rpc, follows_a_release_leader_to_the_same_state);
+test_releases!([r0dd7ace6, r2e83b061, b79ebaf6]: reports_the_same_classes_of_requests, pushes_the_same_frames);
 
 /// Bodies are in hex.
 #[derive(Deserialize)]

@@ -9,11 +9,12 @@ use headwater_node_server::config::WalForm;
 use std::fs;
 
 test_releases!(
-    [since_3b67e78, da8f3764, e64c2242, r7075317b, r2e83b061]: restores_an_archive_with_a_file_wal,
+    [since_3b67e78, da8f3764, e64c2242, r7075317b, r2e83b061, b79ebaf6]: restores_an_archive_with_a_file_wal,
     verifies_and_restores_a_backup,
 );
 test_releases!(since_3b67e78: restores_an_archive_with_an_object_wal);
-test_releases!(since_d5eec1cb: restores_an_archive_with_a_wal_store, restores_an_archive_on_postgres);
+test_releases!([since_d5eec1cb, b79ebaf6]: restores_an_archive_with_a_wal_store);
+test_releases!(since_d5eec1cb: restores_an_archive_on_postgres);
 test_releases!(da8f3764: restores_a_snapshot_in_parts);
 
 /// Erases the data directory of node 1, verifies the store and rebuilds the directory from it.

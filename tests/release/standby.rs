@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::process::{Child, Command};
 
 test_releases!(
-    [r7075317b, c0fca0aa, r0dd7ace6, r2e83b061]: restarts_a_killed_container,
+    [r7075317b, c0fca0aa, r0dd7ace6, r2e83b061, b79ebaf6]: restarts_a_killed_container,
     replaces_a_killed_container,
     restores_a_killed_container_by_hand,
     answers_the_probe_of_a_released_standby,

@@ -15,7 +15,7 @@ use std::fs;
 use std::process::Stdio;
 
 test_releases!(
-    [c0fca0aa, r0dd7ace6, r2e83b061]: reads_the_records_of_released_starts,
+    [c0fca0aa, r0dd7ace6, r2e83b061, b79ebaf6]: reads_the_records_of_released_starts,
     records_a_start_as_the_release_did,
     refuses_an_archive_that_ends_before_the_watermark,
 );

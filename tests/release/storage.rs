@@ -7,9 +7,10 @@ use anyhow::{Result, ensure};
 use headwater_node_metadata::Digest;
 use headwater_node_server::config::WalForm;
 
-test_releases!([until_7075317b, r2e83b061]: recovers_a_node_with_a_file_wal);
+test_releases!([until_7075317b, r2e83b061, b79ebaf6]: recovers_a_node_with_a_file_wal);
 test_releases!(since_089f542: recovers_a_node_with_an_object_wal);
-test_releases!(since_d5eec1cb: recovers_a_node_with_a_wal_store, recovers_a_node_on_postgres);
+test_releases!([since_d5eec1cb, b79ebaf6]: recovers_a_node_with_a_wal_store);
+test_releases!(since_d5eec1cb: recovers_a_node_on_postgres);
 test_releases!(since_f6034de6: keeps_a_node_set_aside_and_a_policy_on_probation);
 test_releases!(da8f3764: recovers_idle_streams_old_runs_and_layered_checkpoints);
 
@@ -17,6 +18,7 @@ test_releases!(da8f3764: recovers_idle_streams_old_runs_and_layered_checkpoints)
 pub const VOLATILE: &[&str] = &[
     "detail",
     "message",
+    "body.lifted",
     "address",
     "jwks_url",
     "epoch",

@@ -14,7 +14,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
-/// The policies that the releases embedded. This build has compiled them again.
+/// The policies that the releases before 0.2.0 embedded. This build has compiled them again.
 const RELEASED_POLICIES: [(&str, &str); 10] = [
     ("highest-id", "7e975f0601dffb7eec4451c1f3e8700384216c51216b5202d5d74e76ab4a7df9"),
     ("least-loaded", "fbc546f57a96f038a20ed221af82ed1b0a53d179f57d95c7873dccde1db49748"),
@@ -65,6 +65,15 @@ fn with_released_digests(mut text: String) -> String {
     text.replace("\"0.5.0\"", "\"0.4.0\"").replace("rules 0.5.0", "rules 0.4.0")
 }
 
+/// `run` adds a random parameter to the content type of its stream.
+fn without_run_ids(mut text: String) -> String {
+    while let Some((before, rest)) = text.split_once("; run=") {
+        let after = rest.trim_start_matches(|digit: char| digit.is_ascii_hexdigit());
+        text = format!("{before}{after}");
+    }
+    text
+}
+
 /// The streams of a replay whose offsets this build has chosen.
 struct NewOffsets {
     has_recorded_streams: bool,
@@ -91,6 +100,19 @@ impl NewOffsets {
         continued.contains(name)
             || (was_restored && name.ends_with("/claim"))
             || (ids_differ && (!self.has_recorded_streams || created.contains(path)))
+    }
+
+    /// Whether the replay has created the stream of this step.
+    fn has_created(&self, step: &Step) -> bool {
+        let (_method, path) = step.http.split_once(' ').unwrap_or_default();
+        self.created.borrow().contains(path)
+    }
+}
+
+/// A stream's tag has its id, which differs between clusters.
+fn hide_stream_tag(result: &mut Value) {
+    if let Some(tag) = result.pointer_mut("/headers/headwater-stream-tag") {
+        *tag = "hidden".into();
     }
 }
 
@@ -153,7 +175,7 @@ impl Replay<'_> {
         let new =
             NewOffsets { has_recorded_streams, created: RefCell::default(), continued: RefCell::default() };
         for (line, mut step) in (1..).zip(steps).filter(|(line, _)| include(*line, reads)) {
-            changelog::follow(&mut step);
+            changelog::follow(self.sandbox.release, &mut step);
             let result = match step.poll {
                 true => eventually("the recorded state", || self.check(&step, &new)).await,
                 false => self.check(&step, &new).await,
@@ -178,7 +200,10 @@ impl Replay<'_> {
             Some((method, path)) => self.request(method, path, step).await?,
             None => self.command(step).await?,
         };
-        let actual = with_released_digests(actual.to_string());
+        let mut actual = without_run_ids(actual.to_string());
+        if self.sandbox.release.predates_0_2() {
+            actual = with_released_digests(actual);
+        }
         let released_version = format!("\"{}\"", self.sandbox.release.version);
         let actual = actual.replace(concat!('"', env!("CARGO_PKG_VERSION"), '"'), &released_version);
         // With `--single`, later builds listen on IPv6 as well as IPv4.
@@ -190,6 +215,10 @@ impl Replay<'_> {
         if self.server.is_some_and(|server| new.appear_in(step, &server.parts.metadata.view())) {
             keep_positions(&mut expected);
             keep_positions(&mut actual);
+            if new.has_created(step) {
+                hide_stream_tag(&mut expected);
+                hide_stream_tag(&mut actual);
+            }
         }
         let differences = differences(&expected, &actual, self.volatile);
         ensure!(differences.is_empty(), "{}", differences.join("; "));

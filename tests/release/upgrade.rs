@@ -12,10 +12,10 @@ use headwater_node_server::config::WalForm;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-test_releases!([until_7075317b, r2e83b061]: finalizes_and_restores_a_node_with_a_file_wal);
+test_releases!([until_7075317b, r2e83b061, b79ebaf6]: finalizes_and_restores_a_node_with_a_file_wal);
 test_releases!(since_089f542: finalizes_and_restores_a_node_with_an_object_wal);
-test_releases!(since_d5eec1cb: finalizes_and_restores_a_node_with_a_wal_store);
-test_releases!(e64c2242: finalizes_and_restores_a_single_node);
+test_releases!([since_d5eec1cb, b79ebaf6]: finalizes_and_restores_a_node_with_a_wal_store);
+test_releases!([e64c2242, b79ebaf6]: finalizes_and_restores_a_single_node);
 
 const REMINDER: &str = "`headwater upgrade finalize`";
 

@@ -2,9 +2,8 @@
 
 from interfaces import metrics, routes, start_cluster
 from node import Workspace
-from transcript import JSON, TEXT, Transcript
+from transcript import TEXT, Transcript
 
-SUBSCRIPTION = "/s/__ds/subscriptions/changed"
 PLACEMENT = """\
 [[place]]
 prefix = "/s/"
@@ -12,51 +11,74 @@ require = { zone = "a" }
 """
 REJECTION = """
 [[route]]
-prefix = "/s/"
+prefix = "/s/kept/"
 operations = ["delete"]
 action = "reject"
 reason = "kept for ever"
 """
-LIMITS = """\
-max-appends = 100
-max-streams = 10
+SETTINGS = """\
+[nodes]
+1 = { slots = 2, labels = { zone = "a", rack = "r1" } }
+
+[policy]
+path = "builtin:rules"
+config-file = "rules.toml"
+on-failure = "refuse"
+
+[rebalance]
+auto = "off"
+budget = 7
+cooldown = "2h"
+
+[erasure]
+deadline = "7d"
+
+[defaults]
+"/chats/" = { ttl = "30d", retain-age = "7d", retain-bytes = "1MiB", open-on-create = true, close-after = "1m" }
+
+[quotas]
+"/tenants/" = { each = { streams = 1000, bytes = "1GiB" } }
+"/large/" = { streams = 50000, bytes = "100GiB", live-readers = 10 }
 """
 
 
-def record_subscription_changes(t: Transcript) -> None:
-    original = {"type": "pull-wake", "pattern": "none/*", "wake_stream": "wake", "description": "first"}
-    t.http(201, "PUT /s/wake", "", JSON)
-    t.http(201, f"PUT {SUBSCRIPTION}", original)
-
-    t.http(200, f"PATCH {SUBSCRIPTION}", {"lease_ttl_ms": 5000, "description": None})
-    t.http(200, f"PUT {SUBSCRIPTION}", original)
-    t.http(400, f"PATCH {SUBSCRIPTION}", {"pattern": "other/*"})
-    t.http(404, f"PATCH {SUBSCRIPTION}-missing", {"lease_ttl_ms": 5000})
-
-
-def record_deployments(t: Transcript) -> None:
-    t.file("pack.toml", LIMITS)
-    t.cli("policy check builtin:pack --config pack.toml")
-    t.cli("policy deploy builtin:pack --config pack.toml --on-failure fallback")
-
+def record_settings_file(t: Transcript) -> None:
     t.file("rules.toml", PLACEMENT + REJECTION)
-    t.cli("policy deploy rules.toml --on-failure refuse")
-    t.cli("policy log --json")
-    t.cli("policy pull --json")
+    t.file("cluster.toml", SETTINGS)
+    t.cli("apply cluster.toml --dry-run", 5)
+    t.cli("apply cluster.toml")
+    t.cli("apply cluster.toml --dry-run")
+    for path in ("defaults", "quotas", "nodes/1"):
+        t.http(200, f"GET /admin/{path}")
+
+    t.cli("export > exported.toml")
+    t.cli("apply exported.toml --prune --dry-run")
+
+    t.file("pruned.toml", '[quotas]\n"/large/" = { streams = 50000 }\n')
+    t.cli("apply pruned.toml --prune")
+    t.http(200, "GET /admin/quotas")
 
 
-def record_decisions(t: Transcript) -> None:
+def record_kept_settings(t: Transcript) -> None:
+    t.cli("quota set /large/ --bytes 1GiB")
+    t.cli("quota set /large/ --streams none")
+    t.http(200, "GET /admin/quotas")
+
+    t.cli("defaults set /chats/ --ttl none --no-open-on-create")
+    t.http(200, "GET /admin/defaults")
+
+
+def record_lifted_rules(t: Transcript) -> None:
+    t.file("looser.toml", PLACEMENT)
+    t.cli("policy deploy looser.toml", 1)
+    t.http(409, "POST /admin/policies/activate", {"digest": "rules", "config": PLACEMENT, "replaces": 1})
+    t.cli("policy deploy looser.toml --allow-looser")
+
+
+def record_refusals(t: Transcript) -> None:
     t.http(201, "PUT /s/a", "", TEXT)
-    t.cli("transfer /s/a --to 1")
-    t.settled("/admin/streams/s/a")
-
-    t.http(200, "POST /admin/policies/shadow", {"digest": "rules", "config": PLACEMENT})
-    t.settled("/admin/policies/shadow")
-    t.http(403, "DELETE /s/a")
-    t.settled("/admin/policies/shadow")
-
-    t.http(200, "GET /admin/policy-routes")
-    t.http(200, "POST /admin/policies/rules/rehearse", {"config": PLACEMENT + REJECTION})
+    t.http(400, "DELETE /s/a?before=-1")
+    t.http(400, "POST /admin/streams/s/a/retention", {"bytes": 0})
 
 
 def record(workspace: Workspace) -> None:
@@ -66,7 +88,8 @@ def record(workspace: Workspace) -> None:
     workspace.write_lines("routes.txt", sorted(routes(first)))
     workspace.write_lines("metrics.txt", sorted(metrics(first)))
 
-    record_deployments(t)
-    record_decisions(t)
-    record_subscription_changes(t)
+    record_settings_file(t)
+    record_kept_settings(t)
+    record_lifted_rules(t)
+    record_refusals(t)
     t.save("additions")

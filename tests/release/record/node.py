@@ -103,7 +103,7 @@ class Node:
         workspace = self.workspace
         command = serve_command(workspace.binary, self.id, Path(self.data), workspace.store, Path("secret"))
         command += [f"--{listener}={self.address(listener)}" for listener in self.sockets]
-        command += ["--allow-loopback-webhooks", *self.flags]
+        command += ["--allow-loopback-webhooks", "--no-admin-token", *self.flags]
         self.child = Child(command, {}, workspace.root / f"node-{self.id}.log", workspace.root)
         self.process = self.child.process
         workspace.processes.append(self.process)

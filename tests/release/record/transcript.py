@@ -68,7 +68,7 @@ class Transcript:
         expect: Json = {"code": code}
         if text:
             expect["stdout"] = result.stdout
-        elif result.stdout.startswith(("{", "[")):
+        elif result.stdout.startswith(("{", "[")) and not file.endswith(".toml"):
             expect["json"] = json.loads(result.stdout)
         self.steps.append({"cli": command, **({"env": env} if env else {}), "expect": expect})
 
