@@ -1,5 +1,5 @@
 //! Authorization. If a token is configured, requests must present it. Otherwise the listener is on loopback and
-//! accepts local clients, except other origins' pages and webhooks, through which a remote party could reach it.
+//! accepts local clients, except the proxies, pages and webhooks through which a remote party could reach it.
 
 use crate::Problem;
 use crate::body::RawBody;
@@ -7,9 +7,11 @@ use crate::state::RouterState;
 use axum::body::Body;
 use axum::extract::{FromRequest, MatchedPath};
 use headwater_node_admin_api::rebalance::RebalanceRequest;
+use headwater_node_auth::local::{find_outsider, is_local_host};
 use headwater_node_auth::{Identity, Refusal};
 use headwater_node_http::ClientAddress;
 use headwater_node_protocol::fields;
+use headwater_node_protocol::forwarded::bare_host;
 use http::{HeaderMap, HeaderName, Method, Request, StatusCode, header};
 use std::net::IpAddr;
 use subtle::ConstantTimeEq;
@@ -21,7 +23,9 @@ pub(crate) const DRY_RUNS: [&str; 3] = [
     "/admin/policies/{policy}/simulate",
 ];
 
-/// Fails with 401 unless the request is authorized.
+const READ_ONLY: &str = "this token is read-only";
+
+/// Fails with 401 unless the request is authorized, or with 403 if no token could authorize its proxy's client.
 pub(crate) fn check(token: Option<&str>, headers: &HeaderMap) -> Result<(), Problem> {
     let reject = |detail| Err(Problem::new(StatusCode::UNAUTHORIZED, detail));
     match token {
@@ -33,6 +37,13 @@ pub(crate) fn check(token: Option<&str>, headers: &HeaderMap) -> Result<(), Prob
                 false if headers.contains_key(header::AUTHORIZATION) => reject("invalid bearer token"),
                 false => reject("missing bearer token"),
             }
+        }
+        None if let Some(party) = find_outsider(headers, |_| false, false) => {
+            let detail = format!(
+                "without a token, the admin API serves only its own machine, and a proxy has named another client or \
+                 host ({party}). Start the node with --admin-token-file or HEADWATER_ADMIN_TOKEN"
+            );
+            Err(Problem::new(StatusCode::FORBIDDEN, detail))
         }
         // If webhooks to loopback are allowed, any client could point a subscription at this listener.
         None if headers.contains_key("webhook-signature") => {
@@ -63,7 +74,7 @@ pub(crate) async fn check_reader(
         Method::POST => DRY_RUNS.contains(&route),
         _ => false,
     };
-    only_reads.then_some(()).ok_or_else(|| Problem::new(StatusCode::FORBIDDEN, "this token is read-only"))
+    only_reads.then_some(()).ok_or_else(|| Problem::new(StatusCode::FORBIDDEN, READ_ONLY))
 }
 
 /// Reads the body of a rebalance, and puts it back.
@@ -79,7 +90,7 @@ async fn asks_for_dry_run(state: &RouterState, request: &mut Request<Body>) -> b
 /// Describes, for the log, a request that has failed these checks.
 pub(crate) fn refusal<'a, B>(request: &'a Request<B>, problem: &Problem) -> Refusal<'a> {
     let identity = match fields::bearer(request.headers()) {
-        _ if problem.status() == StatusCode::FORBIDDEN => Identity::ADMIN_READER,
+        _ if problem.detail() == READ_ONLY => Identity::ADMIN_READER,
         Some(bearer) => Identity::of_bearer(bearer),
         None => Identity::MISSING,
     };
@@ -100,16 +111,8 @@ fn is_from_web_page(headers: &HeaderMap) -> bool {
     let is_same =
         |origin: &str| matches!(origin.split_once("://"), Some(("http" | "https", it)) if Some(it) == host);
     let cross_origin = text(header::ORIGIN).is_some_and(|origin| !is_same(origin));
-    cross_origin || host.is_some_and(|host| !is_localhost_or_ip(host))
-}
-
-fn is_localhost_or_ip(host: &str) -> bool {
-    let name = match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|digit| digit.is_ascii_digit()) => name,
-        _ => host,
-    };
-    let address = name.trim_start_matches('[').trim_end_matches(']');
-    name.eq_ignore_ascii_case("localhost") || address.parse::<IpAddr>().is_ok()
+    let is_fixed = |host: &str| is_local_host(host) || host.parse::<IpAddr>().is_ok();
+    cross_origin || host.is_some_and(|host| !is_fixed(bare_host(host)))
 }
 
 #[cfg(test)]
@@ -131,7 +134,16 @@ mod tests {
                 .extend(origin.map(|origin| (header::ORIGIN, origin.parse().expect("valid header value"))));
             check(None, &headers).is_ok()
         };
-        for host in ["127.0.0.1:4537", "localhost:4537", "LOCALHOST", "[::1]:4537", "[::1]", "127.0.0.1"] {
+        for host in [
+            "127.0.0.1:4537",
+            "localhost:4537",
+            "LOCALHOST",
+            "[::1]:4537",
+            "[::1]",
+            "127.0.0.1",
+            "a.localhost:1",
+            "192.0.2.1:4537",
+        ] {
             assert!(from(host, None), "{host}");
             for scheme in ["http", "https"] {
                 assert!(from(host, Some(&format!("{scheme}://{host}"))), "{host}");

@@ -20,7 +20,8 @@ use utoipa::{IntoParams, IntoResponses, OpenApi as _, PartialSchema, ToSchema};
     ),
     servers((
         url = "http://127.0.0.1:4537",
-        description = "The default address. It requires a token beyond loopback, and with `--auth required`."
+        description = "The default address. It requires a token beyond loopback, and with `--auth required`. Without \
+                       one, it returns 403 if a proxy names another machine."
     )),
     security(("token" = [])),
     components(schemas(ProblemDetails)),
@@ -84,7 +85,7 @@ macro_rules! error_responses {
 }
 
 error_responses! {
-    400 BadRequest [] "The request is invalid.",
+    400 BadRequest [] "The request is invalid, or is a change with a condition, parameter or body that it does not take.",
     401 Unauthorized ["WWW-Authenticate"]
         "The bearer token is missing or wrong, or a web page called a listener that has no token.",
     403 Forbidden [] "The bearer token is read-only.",
@@ -100,9 +101,13 @@ error_responses! {
 pub(crate) fn render(operations: OpenApi) -> String {
     let mut document = Preamble::openapi().merge_from(operations);
     for (path, item) in &mut document.paths.paths {
-        let changes = [&mut item.post, &mut item.put, &mut item.delete].into_iter().flatten();
-        for change in changes.filter(|_| !crate::access::DRY_RUNS.contains(&path.as_str())) {
-            change.responses.responses.extend(Forbidden::responses());
+        for change in [&mut item.post, &mut item.put, &mut item.delete].into_iter().flatten() {
+            let responses = &mut change.responses.responses;
+            responses.extend(BadRequest::responses());
+            responses.extend(NotMatched::responses());
+            if !crate::access::DRY_RUNS.contains(&path.as_str()) {
+                responses.extend(Forbidden::responses());
+            }
         }
         let operations = [&mut item.get, &mut item.post, &mut item.put, &mut item.delete];
         for operation in operations.into_iter().flatten() {
@@ -147,7 +152,6 @@ fn add_common_responses(operation: &mut Operation) {
         responses.extend(Unauthorized::responses());
     }
     if operation.request_body.is_some() {
-        responses.extend(BadRequest::responses());
         responses.extend(TooLarge::responses());
     }
 }

@@ -5,6 +5,7 @@ use anyhow::{Context, Result, bail};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use headwater_node_env::Env;
+use headwater_node_outbound::is_local_host;
 use http::{Request, header};
 use serde::{Serialize, Serializer};
 use std::collections::BTreeSet;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::Mutex;
-use url::{Host, Position, Url};
+use url::{Position, Url};
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(4);
 /// How many skipped keys of a set are logged.
@@ -38,11 +39,7 @@ impl FromStr for JwksSource {
             return Ok(JwksSource::File(text.into()));
         }
         let url = Url::parse(text).map_err(|error| format!("invalid URL: {error}"))?;
-        let is_loopback = url.host().is_some_and(|host| match host {
-            Host::Domain(name) => name == "localhost",
-            Host::Ipv4(address) => address.is_loopback(),
-            Host::Ipv6(address) => address.is_loopback(),
-        });
+        let is_loopback = url.host_str().is_some_and(is_local_host);
         let is_secure = url.scheme() == "https" || (url.scheme() == "http" && is_loopback);
         if !is_secure || url.authority().contains('@') {
             return Err(
@@ -228,7 +225,13 @@ mod tests {
 
     #[test]
     fn keys_come_only_over_a_trusted_channel() {
-        for good in ["keys.json", "https://id.example/keys", "http://127.0.0.1:1/", "http://[::1]/"] {
+        for good in [
+            "keys.json",
+            "https://id.example/keys",
+            "http://127.0.0.1:1/",
+            "http://[::1]/",
+            "http://id.localhost/",
+        ] {
             assert_eq!(good.parse::<JwksSource>().unwrap().to_string(), good);
         }
         for bad in ["http://id.example/", "ftp://localhost/", "https://a:b@id.example/", "https://"] {

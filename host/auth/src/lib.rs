@@ -6,6 +6,7 @@
 //! - `freshness`: bounds how old a node's knowledge of revocations is
 //! - `jwks`, `algorithm`, `claims`: the keys of the JWT issuer, and the contents of its JWTs
 //! - `cache`, `rate`: verified credentials and rate limits
+//! - `local`: whom a listener serves that takes no credentials
 //! - `refusals`, `identity`: the log of refused requests, and how it names their credentials
 
 #![warn(unreachable_pub)]
@@ -23,6 +24,7 @@ mod jwt;
 #[cfg(test)]
 mod jwt_test;
 mod key;
+pub mod local;
 mod rate;
 mod refusals;
 mod scope;

@@ -105,7 +105,7 @@ pub mod internal {
     pub use crate::intermediary::{explain_foreign, is_gateway_error};
     pub use crate::protocol::{FOLLOW_REDIRECTS, MAX_BODY, MAX_DEPTH};
     pub use crate::proxy::Proxies;
-    pub use crate::redirect::{check_redirect, check_token_redirect, is_loopback};
+    pub use crate::redirect::{check_redirect, check_token_redirect, is_local_host, is_loopback};
     pub use crate::response::ErrorBody;
     pub use crate::roots::{Roots, system_config};
     pub use crate::stream::Retention;

@@ -4,7 +4,8 @@ use crate::address::parse_url;
 use crate::protocol::OWNER;
 use crate::{Error, Result};
 use http::HeaderMap;
-use url::{Host, Url};
+use std::net::IpAddr;
+use url::Url;
 
 /// Rejects a redirect that would resend an encrypted request in plain text.
 pub fn check_redirect(from: &str, to: &str) -> Result<()> {
@@ -42,16 +43,36 @@ pub fn check_token_redirect(from: &str, to: &str, headers: &HeaderMap) -> Result
 
 /// Whether a URL names this machine.
 pub fn is_loopback(url: &Url) -> bool {
-    url.host().is_some_and(|host| match host {
-        Host::Domain(name) => name == "localhost",
-        Host::Ipv4(address) => address.is_loopback(),
-        Host::Ipv6(address) => address.is_loopback(),
-    })
+    url.host_str().is_some_and(is_local_host)
+}
+
+/// Whether a host without a port names this machine: a loopback address, `localhost`, or a name below that (RFC 6761).
+pub fn is_local_host(host: &str) -> bool {
+    if let Ok(address) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
+        return address.to_canonical().is_loopback();
+    }
+
+    let name = host.strip_suffix('.').unwrap_or(host);
+    name.rsplit('.').next().is_some_and(|label| label.eq_ignore_ascii_case("localhost"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn local_hosts_are_loopback_addresses_and_the_names_of_localhost() {
+        for host in
+            ["localhost", "LocalHost.", "a.b.localhost", "127.8.0.1", "::1", "[::1]", "[::ffff:7f00:1]"]
+        {
+            assert!(is_local_host(host), "{host}");
+        }
+        for host in
+            ["", "mylocalhost", "localhost.example", "127.0.0.1.example", "0.0.0.0", "10.0.0.1", "[::]"]
+        {
+            assert!(!is_local_host(host), "{host}");
+        }
+    }
 
     #[test]
     fn redirects_never_weaken_a_request() {
@@ -64,6 +85,7 @@ mod tests {
             ("https://a/x", "https://a:1/x", [true, true, false]),
             ("https://a/x", "https://a@b/x", [true, true, false]),
             ("http://localhost:1/x", "http://[::1]:2/x", [true, true, false]),
+            ("http://localhost:1/x", "http://b.localhost:2/x", [true, true, false]),
             ("http://127.0.0.1/x", "https://b/x", [true, true, false]),
             ("http://127.0.0.1/x", "http://b/x", [true, false, false]),
             ("https://a/x", "http://a/x", [false; 3]),

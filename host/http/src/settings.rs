@@ -36,8 +36,10 @@ pub struct Settings {
     pub sse_life: Duration,
     /// The origins whose pages may read responses. `None` allows all.
     pub cors_origins: Option<Vec<String>>,
-    /// Whether to refuse requests whose `Host` or `Origin` is neither loopback nor among `cors_origins`.
+    /// Whether to refuse other machines, and the pages and host names that are not among `cors_origins`.
     pub loopback_only: bool,
+    /// The base URLs that the operator has given this node. `loopback_only` accepts their hosts.
+    pub advertised: Vec<String>,
     /// Whether clients may list streams if they need no credentials.
     pub allow_listing: bool,
 }
@@ -57,6 +59,7 @@ impl Default for Settings {
             sse_life: limits::SSE_LIFE,
             cors_origins: None,
             loopback_only: false,
+            advertised: Vec::new(),
             allow_listing: false,
         }
     }

@@ -5,5 +5,6 @@
 mod request;
 mod tls;
 
+pub use headwater_client::internal::is_local_host;
 pub use request::{exchange, send};
 pub use tls::secure;

@@ -16,8 +16,9 @@ use headwater_node_metadata::{
 use headwater_node_policy::{ClassFilter, ClassReport, Failure, Findings, ShadowVerdict};
 use headwater_node_raft::Metadata;
 use headwater_node_stream::StreamLoad;
-use headwater_node_transport::{PeerError, rpc_method};
+use headwater_node_transport::{PeerError, Transport, rpc_method};
 use http::{Request, Response, StatusCode};
+use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -293,6 +294,16 @@ pub async fn uncommitted_tails(
     interest: &Interest,
 ) -> Result<Tails, RpcError> {
     send(peers, node, Rpc::Ahead, rpc::encode(interest)).await
+}
+
+/// Calls [`PeerService::requires_tokens`] on the member at `address`. The caller need not have joined the cluster.
+pub async fn requires_tokens_at(env: &Env, transport: &Transport, address: &str) -> Result<bool, RpcError> {
+    let call = async {
+        let response =
+            transport.send_to_address(address, request(Rpc::RequiresTokens, rpc::encode(&()))).await?;
+        decode(response.map(|body| body.map_err(Into::into).boxed_unsync())).await
+    };
+    env.timeout(RPC_TIMEOUT, call).await.ok_or(RpcError::Timeout)?
 }
 
 fn send<T: DeserializeOwned>(

@@ -20,7 +20,7 @@ mod watermark;
 
 pub use balance::{AutoReport, BalanceReport, StreamSample};
 pub(crate) use client::announce_index;
-pub use client::{PeerClient, PerNode, RpcError, announce_outage, uncommitted_tails};
+pub use client::{PeerClient, PerNode, RpcError, announce_outage, requires_tokens_at, uncommitted_tails};
 pub use excerpt::{Excerpt, ExcerptRequest};
 pub use page::{Extent, Page, PageError, PageRequest};
 pub use peers::{ClusterPeers, ForwardBody, Peers};

@@ -5,6 +5,7 @@
 pub mod appends;
 pub mod closing;
 pub mod fields;
+pub mod forwarded;
 pub mod headers;
 pub mod hex;
 pub mod history;

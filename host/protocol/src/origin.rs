@@ -22,11 +22,12 @@ pub fn mark_https(headers: &mut HeaderMap) {
     }
 }
 
-/// Whether a request has a header by which a proxy describes its client.
+/// Whether a request has a header that a proxy adds.
 pub fn is_proxied(headers: &HeaderMap) -> bool {
-    headers.iter().any(|(name, value)| {
-        let is_own = name == FORWARDED_PROTO && value.is_sensitive();
-        !is_own && (name == header::FORWARDED || name.as_str().starts_with("x-forwarded-"))
+    headers.iter().any(|(name, value)| match name.as_str() {
+        "forwarded" | "via" | "x-real-ip" => true,
+        "x-forwarded-proto" => !value.is_sensitive(),
+        name => name.starts_with("x-forwarded-"),
     })
 }
 

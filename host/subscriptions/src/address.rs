@@ -4,6 +4,7 @@
 //! addresses over HTTPS. The operator can allow loopback for tests and development. `webhook` rechecks the
 //! exact address it connects to.
 
+use headwater_node_outbound::is_local_host;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use url::{Host, Url};
 
@@ -65,7 +66,7 @@ impl Target {
             None => return Err(Forbidden::Malformed("missing host".to_owned())),
         };
 
-        let is_local = host == "localhost" || host.ends_with(".localhost") || ip.is_some_and(is_loopback);
+        let is_local = is_local_host(&host);
         match ip {
             _ if is_local && !loopback => return Err(Forbidden::Loopback(host)),
             Some(ip) => check(ip, loopback)?,

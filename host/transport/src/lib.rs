@@ -123,7 +123,16 @@ impl Transport {
         to: Peer,
         request: Request<Body>,
     ) -> BoxFuture<'_, Result<Response<Incoming>, PeerError>> {
-        Box::pin(self.inner.pool.send(to, request))
+        Box::pin(self.inner.pool.send(to.address, Some(to.member), request))
+    }
+
+    /// Like [`Transport::send`], to whichever member of this cluster is at `address`.
+    pub fn send_to_address(
+        &self,
+        address: &str,
+        request: Request<Body>,
+    ) -> BoxFuture<'_, Result<Response<Incoming>, PeerError>> {
+        Box::pin(self.inner.pool.send(address.to_owned(), None, request))
     }
 
     /// Reports the address of each outgoing connection that ends.

@@ -2,7 +2,6 @@
 //! their own lanes, so that nothing a client does affects Raft.
 
 use crate::auth::Auth;
-use crate::book::Peer;
 use crate::counters::Counters;
 use crate::error::PeerError;
 use crate::message::{
@@ -144,15 +143,15 @@ impl Pool {
     /// Sends a node RPC or a forwarded request, streaming both bodies.
     pub(crate) async fn send(
         &self,
-        peer: Peer,
+        address: String,
+        member: Option<u64>,
         mut request: Request<Body>,
     ) -> Result<Response<Incoming>, PeerError> {
         let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
-        let address = peer.address;
         let not_sent = |why| PeerError::NotSent { peer: address.clone(), why };
         *request.uri_mut() = uri(&address, &format!("{FORWARD_PREFIX}{path}")).map_err(not_sent)?;
         *request.version_mut() = http::Version::HTTP_2;
-        self.auth.sign(request.headers_mut(), Some(peer.member));
+        self.auth.sign(request.headers_mut(), member);
 
         let lane = match request.method().as_str() {
             RPC_METHOD => Lane::Bulk,

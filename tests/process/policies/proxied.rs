@@ -1,9 +1,10 @@
 //! Rules for client addresses behind a proxy and a cache.
 
 use super::routing::{activate, send_from};
-use anyhow::Result;
+use anyhow::{Result, ensure};
+use headwater_harness::nginx::Nginx;
 use headwater_harness::raw::request;
-use headwater_harness::{Cluster, prebuilt, run};
+use headwater_harness::{Cluster, ports, prebuilt, run};
 
 /// The proxies are among the internal clients.
 const INTERNAL_ONLY: &str = r#"
@@ -50,6 +51,8 @@ fn an_outsider_does_not_pass_for_an_undeclared_proxy() {
             (UNDECLARED_PROXY, "/private/a", Some(outsider), 403, "--trusted-proxy"),
             (UNDECLARED_PROXY, "/private/a", Some(("forwarded", "for=203.0.113.9")), 403, "--trusted-proxy"),
             (UNDECLARED_PROXY, "/private/a", Some(("x-forwarded-proto", "https")), 403, "--trusted-proxy"),
+            (UNDECLARED_PROXY, "/private/a", Some(("x-real-ip", "203.0.113.9")), 403, "--trusted-proxy"),
+            (UNDECLARED_PROXY, "/private/a", Some(("via", "1.1 proxy")), 403, "--trusted-proxy"),
             (UNDECLARED_PROXY, "/public/a", Some(outsider), 200, "data"),
             (DECLARED_PROXY, "/private/a", Some(outsider), 403, "internal clients only"),
             (DECLARED_PROXY, "/private/a", Some(("x-forwarded-for", "127.1.0.1")), 200, "data"),
@@ -63,6 +66,71 @@ fn an_outsider_does_not_pass_for_an_undeclared_proxy() {
                     head.status == status && body.contains(text),
                     "{proxy} {path} {header:?} {node}: {body}"
                 );
+            }
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn rules_for_addresses_hold_behind_nginx() {
+    const BAN: &str = "[[route]]\nclients = ['203.0.113.9']\nprefix = '/private/'\naction = 'reject'";
+    const NO_CLIENTS: &str = "[[route]]\nprefix = '/closed/'\naction = 'reject'";
+
+    run(async {
+        let cluster = start().await?;
+        let node = cluster.node(1).base();
+        let inner = ports::reserve();
+        let mut config = format!(
+            "server {{ listen 127.0.0.1:{inner}; proxy_bind 127.{DECLARED_PROXY}.0.1;
+                proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for; location / {{ proxy_pass {node}; }} }}"
+        );
+        let mut proxies = Vec::new();
+        for (header, upstream) in [
+            ("X-Forwarded-For $proxy_add_x_forwarded_for", &node),
+            ("X-Real-IP $remote_addr", &node),
+            ("Forwarded 'for=\"$remote_addr:1\"'", &node),
+            // The declared proxy is behind one that is not.
+            ("X-Forwarded-For $proxy_add_x_forwarded_for", &format!("http://127.0.0.1:{inner}")),
+        ] {
+            let port = ports::reserve();
+            config += &format!(
+                "server {{ listen 127.0.0.1:{port}; set_real_ip_from 127.0.0.1; real_ip_header Test-Client;
+                    proxy_set_header {header}; location / {{ proxy_pass {upstream}; }} }}"
+            );
+            proxies.push(port);
+        }
+        let _nginx = Nginx::start(cluster.dir(), &config, inner).await?;
+
+        let short_list = "127.1.0.1";
+        let long_list = Vec::from_iter((1..100).map(|host| format!("127.1.0.{host}"))).join(",");
+        for (rules, requests) in [
+            (
+                BAN,
+                vec![
+                    ("203.0.113.9", short_list, "/private/a", 403),
+                    ("203.0.113.9", &long_list, "/private/a", 403),
+                    ("203.0.113.9", &long_list, "/public/a", 200),
+                    ("203.0.113.10", short_list, "/private/a", 200),
+                ],
+            ),
+            (
+                INTERNAL_ONLY,
+                vec![
+                    ("203.0.113.9", short_list, "/private/a", 403),
+                    ("203.0.113.9", short_list, "/public/a", 200),
+                ],
+            ),
+            (NO_CLIENTS, vec![("203.0.113.9", &long_list, "/private/a", 200)]),
+        ] {
+            activate(&cluster, "rules", rules, "refuse").await?;
+            for (client, forged, path, status) in requests {
+                for port in &proxies {
+                    let read = cluster.client().get(format!("http://127.0.0.1:{port}{path}"));
+                    let response =
+                        read.header("test-client", client).header("x-forwarded-for", forged).send().await?;
+                    ensure!(response.status == status, "{rules}: {client}: {}", response.describe());
+                }
             }
         }
         Ok(())

@@ -94,6 +94,8 @@ pub struct Cluster {
     pub base_store_latency: Duration,
     /// Further `serve` flags of the nodes started from now on.
     pub flags: Vec<&'static str>,
+    /// Whether the nodes started from now on lack `--auth`, unless it is among the flags.
+    pub omits_auth: bool,
     /// Whether the nodes started from now on have the default failover, instead of `--failover timeout`.
     pub fast_failover: bool,
     pub store_links: BTreeMap<u64, watch::Sender<StoreLink>>,
@@ -170,6 +172,7 @@ impl Cluster {
             max_store_latency_ms: 0,
             base_store_latency: Duration::ZERO,
             flags: Vec::new(),
+            omits_auth: false,
             fast_failover: true,
             store_links: BTreeMap::new(),
             wal_store: None,
@@ -204,7 +207,7 @@ impl Cluster {
         );
         let mut flags = Vec::from_iter(own.split(' ').chain(self.flags.iter().copied()));
         // Clients and the operator are on other machines, although the listeners name loopback.
-        if !flags.iter().any(|flag| ["--auth", "--single"].contains(flag)) {
+        if !self.omits_auth && !flags.iter().any(|flag| ["--auth", "--single"].contains(flag)) {
             flags.push("--auth=none");
         }
 

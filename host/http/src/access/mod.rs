@@ -1,8 +1,9 @@
-//! Enforces `--auth required`. See `docs/design/requests.md`.
+//! Enforces `--auth required`, and in `local` the absence of that flag. See `docs/design/requests.md`.
 //!
 //! A decision depends only on the request and its credential, so a denial says nothing about a stream.
 
 mod credential;
+pub(crate) mod local;
 mod outage;
 mod refusal;
 mod response;

@@ -22,6 +22,11 @@ pub(crate) fn record_refused_worker(input: PolicyInput<'_>) {
     log_refusal(input, identity, "the token of the wake is missing, invalid or expired".to_owned());
 }
 
+/// Records a request that only a node with `--auth` would serve.
+pub(super) fn record_outsider(input: PolicyInput<'_>, cause: String) {
+    log_refusal(input, Identity::MISSING, cause);
+}
+
 fn explain(auth: &Authenticator, head: &request::Parts, denial: &Denial) -> (Identity, String) {
     if let Some(bearer) = fields::bearer(&head.headers) {
         return auth.explain_bearer(bearer, denial);

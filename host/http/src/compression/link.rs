@@ -61,7 +61,7 @@ impl Link {
 /// A proxy that buffers takes bytes fast, however slow its client is. Not all proxies add a header, so browsers, which
 /// are seldom near, are never measured either.
 fn may_be_buffered(headers: &HeaderMap) -> bool {
-    let signs = ["via", "x-real-ip", "cdn-loop", "sec-fetch-site", "origin", "referer"];
+    let signs = ["cdn-loop", "sec-fetch-site", "origin", "referer"];
     is_proxied(headers) || signs.into_iter().any(|name| headers.contains_key(name))
 }
 

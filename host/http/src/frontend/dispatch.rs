@@ -6,10 +6,11 @@ use crate::body::Body;
 use crate::error::{Problem, RETRY_AFTER};
 use crate::exchange::Exchange;
 use crate::handlers::{batch, reserved, subscriptions};
+use crate::ignored;
 use crate::observation::{Observation, RequestKind};
 use crate::request::{Sender, check_target, parse_head, spelling};
+use crate::response;
 use crate::route::{PolicyInput, Resends, Router};
-use crate::{cors, response};
 use headwater_node_auth::Permission;
 use headwater_node_env::{boxed, count};
 use headwater_node_metadata::canonical_name;
@@ -30,7 +31,9 @@ impl Frontend {
     ) -> Result<Response<Body>, Problem> {
         if sender == Sender::Client {
             headers::check_framing(head).inspect_err(|_| count(&self.shared.counters.ambiguous_heads))?;
-            cors::check_loopback(&self.shared.settings, head, exchange.present)?;
+            if self.shared.settings.loopback_only {
+                access::local::check(self.input(sender, head), exchange.present)?;
+            }
         }
         if head.method == Method::OPTIONS {
             return Ok(response::preflight(&head.headers));
@@ -62,6 +65,9 @@ impl Frontend {
             Gate { auth, sender, head }.stream(path, exchange).await?;
         }
         let name = name.as_deref().ok_or_else(Problem::ambiguous_path)?;
+        if exchange.present.closing || head.method == Method::DELETE {
+            boxed(|| ignored::refuse(head, None, exchange)).await?;
+        }
 
         // In a block, or this future would have room for the request twice.
         let mut router = {

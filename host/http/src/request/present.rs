@@ -14,6 +14,8 @@ pub(crate) struct Present {
     pub closing: bool,
     /// `Authorization` or `Cookie`, by which a proxy may restrict access even if this node does not.
     pub credentials: bool,
+    /// A header in which a proxy names a client or a host.
+    pub forwarded: bool,
     pub content_encoding: bool,
     pub expect: bool,
     pub origin: bool,
@@ -31,6 +33,9 @@ impl Present {
                     present.closing = true
                 }
                 "authorization" | "cookie" => present.credentials = true,
+                "forwarded" | "x-forwarded-for" | "x-forwarded-host" | "x-forwarded-server" | "x-real-ip" => {
+                    present.forwarded = true
+                }
                 "content-encoding" => present.content_encoding = true,
                 "expect" => present.expect = true,
                 "origin" => present.origin = true,
@@ -60,6 +65,7 @@ mod tests {
             (vec![names::CLOSED, names::CLOSE_AFTER, names::CLOSE_REASON], Present { closing: true, ..none }),
             (vec![header::AUTHORIZATION, header::COOKIE], Present { credentials: true, ..none }),
             (vec![header::CONTENT_ENCODING], Present { content_encoding: true, ..none }),
+            (vec![header::FORWARDED], Present { forwarded: true, ..none }),
             (vec![header::EXPECT], Present { expect: true, ..none }),
             (vec![header::ORIGIN], Present { origin: true, ..none }),
             (vec![names::REQUEST_ID], Present { request_id: true, ..none }),

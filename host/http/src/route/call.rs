@@ -8,14 +8,15 @@ use crate::request::Sender;
 use headwater_node_env::{Backoff, count};
 use headwater_node_metadata::{Effective, View, canonical_name};
 use headwater_node_policy::{Action, Decision, Memory, Operation, Ownership, RouteRequest};
+use headwater_node_protocol::headers::is_proxied;
 use http::Method;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a request waits for this node to load the active policy.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(2);
-const HIDDEN_CLIENT: &str = "the policy admits only some addresses, and this request came through a proxy. Name the \
-    proxy in the node's --trusted-proxy, and have it send X-Forwarded-For";
+const HIDDEN_CLIENT: &str = "the policy rejects some addresses, and this request may be from one, through a proxy. Name \
+    every proxy in the node's --trusted-proxy, and have it send X-Forwarded-For";
 
 impl PolicyInput<'_> {
     /// Returns the current view once requests can be routed under it.
@@ -70,22 +71,21 @@ impl PolicyInput<'_> {
         Ok(route)
     }
 
-    /// Whether the policy has admitted the request only for an address that is not the client's.
+    /// Whether the policy may have admitted the request only for an address that is not the client's.
     fn passes_for_its_proxy(&self, operation: Operation, ownership: Ownership) -> bool {
         let Some(connection) = self.connection.filter(|_| self.sender == Sender::Client) else {
             return false;
         };
-        if !client_address::is_hidden(
-            connection.remote,
-            &self.head.headers,
-            &self.shared.settings.trusted_proxies,
-        ) {
+        let headers = &self.head.headers;
+        if !is_proxied(headers) {
             return false;
         }
 
+        let trusted = &self.shared.settings.trusted_proxies;
+        let clients = client_address::alternatives(connection.remote, headers, trusted);
         let here = self.shared.node;
         let request = RouteRequest { here, operation, ownership, memory: Memory::Kept, request: Some(self) };
-        self.shared.policies.rejects_unknown_address(request)
+        self.shared.policies.rejects_any_client(request, clients)
     }
 
     /// Records what this node does with a request. That may differ from its route, because not every request can be

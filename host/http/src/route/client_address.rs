@@ -1,9 +1,9 @@
 //! Determines the client's address. Pure.
 
-use headwater_node_protocol::headers::is_proxied;
+use headwater_node_protocol::forwarded::{Role, parse_address, parties};
 use http::{HeaderMap, HeaderName};
 use ipnet::IpNet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 /// Carries the client's address between nodes. Ignored on the client listener.
 pub(crate) const CLIENT: HeaderName = HeaderName::from_static("headwater-client");
@@ -18,7 +18,7 @@ pub(crate) fn resolve(remote: IpAddr, headers: &HeaderMap, trusted: &[IpNet]) ->
         let lines = headers.get_all(FORWARDED_FOR).into_iter().rev();
         let hops = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
         for hop in hops.map(<[u8]>::trim_ascii).filter(|hop| !hop.is_empty()) {
-            client = parse(hop)?;
+            client = parse_address(hop)?;
             if !is_trusted(client, trusted) {
                 break;
             }
@@ -27,10 +27,23 @@ pub(crate) fn resolve(remote: IpAddr, headers: &HeaderMap, trusted: &[IpNet]) ->
     Some(client)
 }
 
-/// Whether [`resolve`] returns the address of a proxy, because that is not trusted or does not name its client.
-pub(crate) fn is_hidden(remote: IpAddr, headers: &HeaderMap, trusted: &[IpNet]) -> bool {
-    is_proxied(headers)
-        && !(is_trusted(remote.to_canonical(), trusted) && headers.contains_key(FORWARDED_FOR))
+/// Where a request that came through a proxy may be from, besides the result of [`resolve`]. `None` stands for a
+/// client that the nearest proxy hides, because that is not trusted or sends no `X-Forwarded-For`.
+pub(crate) fn alternatives(
+    remote: IpAddr,
+    headers: &HeaderMap,
+    trusted: &[IpNet],
+) -> impl Iterator<Item = Option<IpAddr>> {
+    let is_hidden = !(is_trusted(remote.to_canonical(), trusted) && headers.contains_key(FORWARDED_FOR));
+    let unknown = if is_hidden { Some(None) } else { None };
+    let resolved = resolve(remote, headers, trusted);
+
+    // Even a trusted proxy may be behind one that is not.
+    let named =
+        parties(headers).filter(|party| party.role == Role::Client).filter_map(|party| party.address());
+    let others = named
+        .filter(move |address| Some(*address) != resolved && (is_hidden || !is_trusted(*address, trusted)));
+    unknown.into_iter().chain(others.map(Some))
 }
 
 fn is_trusted(address: IpAddr, trusted: &[IpNet]) -> bool {
@@ -39,38 +52,55 @@ fn is_trusted(address: IpAddr, trusted: &[IpNet]) -> bool {
 
 /// The client of a request that another node forwarded.
 pub(crate) fn from_peer(headers: &HeaderMap) -> Option<IpAddr> {
-    parse(headers.get(CLIENT)?.as_bytes())
-}
-
-/// Some proxies add a port or brackets.
-fn parse(hop: &[u8]) -> Option<IpAddr> {
-    let text = str::from_utf8(hop).ok()?;
-    let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
-    let address = bare.parse().or_else(|_| text.parse().map(|socket: SocketAddr| socket.ip()));
-    address.ok().map(|address| address.to_canonical())
+    parse_address(headers.get(CLIENT)?.as_bytes())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use headwater_node_protocol::headers::{is_proxied, mark_https};
     use http::HeaderValue;
 
     #[test]
-    fn a_client_is_hidden_by_a_proxy_that_is_not_trusted_or_does_not_name_it() {
-        let trusted = ["10.0.0.0/8".parse().unwrap()];
-        for (remote, name, expected) in [
-            ("192.0.2.1", "accept", false),
-            ("192.0.2.1", "forwarded", true),
-            ("192.0.2.1", "x-forwarded-for", true),
-            ("192.0.2.1", "x-forwarded-proto", true),
-            ("10.0.0.1", "accept", false),
-            ("10.0.0.1", "x-forwarded-for", false),
-            ("10.0.0.1", "x-forwarded-host", true),
+    fn a_node_does_not_take_its_own_header_for_that_of_a_proxy() {
+        for (name, expected) in [
+            ("accept", false),
+            ("forwarded", true),
+            ("via", true),
+            ("x-forwarded-for", true),
+            ("x-forwarded-proto", true),
+            ("x-real-ip", true),
         ] {
             let mut headers =
                 HeaderMap::from_iter([(HeaderName::from_static(name), HeaderValue::from_static("a"))]);
-            headwater_node_protocol::headers::mark_https(&mut headers);
-            assert_eq!(is_hidden(remote.parse().unwrap(), &headers, &trusted), expected, "{remote} {name}");
+            mark_https(&mut headers);
+            assert_eq!(is_proxied(&headers), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn every_client_that_a_proxy_names_or_hides_is_an_alternative() {
+        let trusted = ["10.0.0.0/8".parse().unwrap()];
+        let cases: [(&str, &str, &str, &[&str]); 7] = [
+            (
+                "192.0.2.1",
+                "x-forwarded-for",
+                "192.0.2.2, unknown, 10.0.0.2",
+                &["hidden", "192.0.2.2", "10.0.0.2"],
+            ),
+            ("192.0.2.1", "forwarded", "for=\"[::ffff:192.0.2.2]:1\";by=192.0.2.3", &["hidden", "192.0.2.2"]),
+            ("10.0.0.1", "x-real-ip", "192.0.2.2", &["hidden", "192.0.2.2"]),
+            ("10.0.0.1", "x-forwarded-host", "192.0.2.2", &["hidden"]),
+            ("10.0.0.1", "x-forwarded-for", "192.0.2.2, 10.0.0.2", &[]),
+            ("10.0.0.1", "x-forwarded-for", "192.0.2.2, 192.0.2.2", &[]),
+            ("10.0.0.1", "x-forwarded-for", "192.0.2.2, 192.0.2.3", &["192.0.2.2"]),
+        ];
+        for (remote, name, line, expected) in cases {
+            let headers =
+                HeaderMap::from_iter([(HeaderName::from_static(name), HeaderValue::from_static(line))]);
+            let found = Vec::from_iter(alternatives(remote.parse().unwrap(), &headers, &trusted));
+            let expected = Vec::from_iter(expected.iter().map(|address| address.parse::<IpAddr>().ok()));
+            assert_eq!(found, expected, "{remote} {name}: {line}");
         }
     }
 

@@ -29,8 +29,8 @@ enum AuthMode {
 #[derive(Args, Clone, Debug, Serialize)]
 pub(crate) struct AuthFlags {
     /// Whether the client listener requires credentials. Use the same value on every node. Without this flag, the node
-    /// is local only: it must listen on loopback, and refuses other host names and the pages of other sites. With
-    /// --single, the default is `required`.
+    /// is local only: it must listen on loopback, refuses other host names, the pages of other sites and a proxy's outside
+    /// clients, and joins no cluster that requires tokens. With --single, the default is `required`.
     #[arg(long, env = "HEADWATER_AUTH", value_enum)]
     auth: Option<AuthMode>,
     /// File containing the app token, which allows every stream operation and no admin request. Defaults to the token
@@ -106,7 +106,7 @@ impl AuthFlags {
         if self.cors_origin.len() > 1 && self.allows_any_origin() {
             return invalid("--cors-origin `*` cannot be combined with other origins");
         }
-        if self.auth.is_none() && !is_loopback(listen) {
+        if self.is_local_only() && !is_loopback(listen) {
             return invalid(&format!(
                 "the client listener {listen} is not on a loopback address: set --auth required (HEADWATER_AUTH), \
                  or listen on 127.0.0.1. To let anyone who reaches it read, write and delete every stream, set \
@@ -156,9 +156,9 @@ impl AuthFlags {
         (!is_any_by_default && !self.allows_any_origin()).then(|| self.cors_origin.clone())
     }
 
-    /// Whether the client listener refuses other host names and the pages of other sites.
-    pub(super) fn is_local_only(&self) -> bool {
-        self.auth.is_none() && !self.allows_any_origin()
+    /// Whether `--auth` was omitted, so that the node serves only its own machine.
+    pub(crate) fn is_local_only(&self) -> bool {
+        self.auth.is_none()
     }
 }
 

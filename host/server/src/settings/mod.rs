@@ -51,7 +51,11 @@ pub struct Settings {
     /// Set if the default of `--data` has fallen back to a temporary directory.
     #[arg(skip)]
     #[serde(skip)]
-    pub temporary_data: Option<crate::TemporaryData>,
+    pub temporary_data: Option<crate::Notice>,
+    /// Set if a store has files in the data directory.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub nested_store: Option<crate::Notice>,
     /// Identity and capacity of the node.
     #[command(flatten, next_help_heading = "Node")]
     #[serde(flatten)]
@@ -267,8 +271,15 @@ impl Settings {
             sse_life: client.sse_life,
             cors_origins: self.access.cors_origins(),
             loopback_only: self.access.is_local_only(),
+            advertised: self.advertised_urls(),
             allow_listing: self.access.allow_listing,
         }
+    }
+
+    /// `--advertise` and `--advertise-named`, to which other nodes redirect.
+    fn advertised_urls(&self) -> Vec<String> {
+        let default = self.client.advertise.iter().filter_map(|url| advertised(url).ok());
+        default.chain(self.client.advertise_named.iter().map(|(_, url)| url.clone())).collect()
     }
 
     /// `join` lists the peers to contact, which may include more than `--join`.

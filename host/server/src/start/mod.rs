@@ -6,7 +6,7 @@
 //! 3. `standby` records the attempt for the other containers. Between two attempts, it waits while one of them serves.
 //! 4. `directory` gathers the facts, lets `decision` choose, and prepares the data directory: by `bootstrap`, by a
 //!    restore, or not at all. `space` first checks that the disk is large enough, and `policy` that the policy loads.
-//! 5. `stages` starts Raft and builds the components.
+//! 5. `stages` starts Raft and builds the components, unless `omitted_auth` finds that the cluster requires tokens.
 //! 6. `resume` checks the directory of a sole voter. `crate::serving` calls it before the first session.
 //! 7. `takeover` limits the time in which the node depends on its predecessor.
 
@@ -14,6 +14,7 @@ mod bootstrap;
 mod decision;
 mod directory;
 mod listeners;
+pub(crate) mod omitted_auth;
 mod peer_address;
 pub(crate) mod policy;
 pub(crate) mod resume;

@@ -3,7 +3,7 @@
 use super::directory::{Preparation, Prepared};
 use super::listeners::Listeners;
 use super::standby::{self, History, Hold, Responder};
-use super::{RetryReason, Start, StartFailure, bootstrap, listeners, peer_address};
+use super::{RetryReason, Start, StartFailure, bootstrap, listeners, omitted_auth, peer_address};
 use crate::audit::Audit;
 use crate::callbacks::NodeCallbacks;
 use crate::components::Components;
@@ -170,6 +170,7 @@ fn assemble(startup: Startup, products: Products, origin: Origin) -> Node {
     });
     parts.notices.set_secondary_secret_flaw(credentials.secondary_flaw);
     parts.notices.set_temporary_data(parts.settings.temporary_data.clone());
+    parts.notices.set_nested_store(parts.settings.nested_store.clone());
 
     let archiver = Archiver::new(storage.archive, parts.metadata.clone());
     let audit = Audit::new(parts.clone(), archiver.clone(), generation);
@@ -385,6 +386,7 @@ impl Startup {
             auth_timeout: settings.cluster.evict_after,
         };
         let transport = Transport::new(peer_env.clone(), dir.begin_process(epoch.0)?, transport_settings);
+        omitted_auth::check_peers(settings, env, &transport, &storage.peers).await?;
 
         // Peers reach this node while Raft starts, which can take long. Later stages replace both handlers.
         let service = LocalService {

@@ -5,6 +5,7 @@ mod batches;
 mod dry_runs;
 mod endings;
 mod jwt;
+mod omitted;
 mod open;
 mod outages;
 mod peers;
