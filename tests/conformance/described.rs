@@ -681,9 +681,10 @@ fn admin_responses_match_the_document() {
         for fact in coverage.description.facts() {
             let Some((call, "412")) = fact.rsplit_once(' ') else { continue };
             let (method, path) = call.split_once(' ').context("a method and a path")?;
-            let path = filled(path) + "?stream=/described/moves";
+            let path = filled(path);
             let response = node.admin().request(method, &path, |it| it.header("if-match", "\"old\"")).await?;
             coverage.record(method, &path, response.expect(412)?)?;
+            coverage.call(node, 400, method, &format!("{path}?dry_run=true"), Value::Null).await?;
         }
         coverage.call(node, 400, "POST", "/admin/state", json!({})).await?;
         coverage.call(node, 409, "POST", "/admin/state", json!({ "keep": 1 })).await?;

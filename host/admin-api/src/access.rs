@@ -1,8 +1,19 @@
-//! `/admin/access`.
+//! `/admin/access`, and how a node shows that it has generated a token.
 
 use crate::string_enum::string_enum;
+use headwater_node_metadata::sha256;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+
+/// The request header with random text, to which a node with a generated token responds with [`PROOF`].
+pub const CHALLENGE: &str = "headwater-token-challenge";
+/// The response header with the result of [`proof`].
+pub const PROOF: &str = "headwater-token-proof";
+
+/// Shows that the listener at `port` has `token`, without revealing it. A relay at another port cannot pass it on.
+pub fn proof(challenge: &str, port: u16, token: &str) -> String {
+    sha256(format!("{PROOF} {challenge} {port} {token}").as_bytes()).to_string()
+}
 
 /// What the caller may do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -31,7 +31,7 @@ pub struct RetentionRequest {
 #[serde(deny_unknown_fields)]
 #[schema(min_properties = 1, max_properties = 1)]
 pub struct TrimRequest {
-    /// Delete data before this offset.
+    /// Delete data before this offset. `now` includes every acknowledged append.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub before: Option<String>,

@@ -9,7 +9,6 @@ use axum::extract::{FromRequestParts, MatchedPath};
 use headwater_node_admin_api::distinct_parameters;
 use headwater_node_metadata::NodeId;
 use http::request::Parts;
-use http::{StatusCode, header};
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -80,22 +79,6 @@ impl FromRequestParts<RouterState> for PrefersMinimal {
 
     async fn from_request_parts(parts: &mut Parts, _: &RouterState) -> Result<Self, Problem> {
         Ok(Self(parts.headers.get_all("prefer").iter().any(|value| value == "return=minimal")))
-    }
-}
-
-/// Rejects a request whose `If-Match` names a tag. This API has none, so the condition is false.
-pub(crate) struct Unconditional;
-
-impl FromRequestParts<RouterState> for Unconditional {
-    type Rejection = Problem;
-
-    async fn from_request_parts(parts: &mut Parts, _: &RouterState) -> Result<Self, Problem> {
-        if parts.headers.get_all(header::IF_MATCH).iter().all(|tags| tags == "*") {
-            return Ok(Self);
-        }
-        let detail = "the admin API cannot check `If-Match`, so nothing was changed; use the client listener for \
-                      a conditional request";
-        Err(Problem::new(StatusCode::PRECONDITION_FAILED, detail.to_owned()))
     }
 }
 

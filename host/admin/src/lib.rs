@@ -13,6 +13,7 @@ mod deadline;
 mod diagnosis;
 mod events;
 mod extract;
+mod ignored;
 mod listener;
 mod metadata;
 mod openapi;
@@ -31,7 +32,7 @@ mod state;
 mod wal_stores;
 
 pub use body::Body;
-pub use diagnosis::{Diagnosis, DiagnosisSources, Notices, TemporaryData};
+pub use diagnosis::{Diagnosis, DiagnosisSources, Notice, Notices};
 pub use listener::{Admin, Settings};
 pub use problem::Problem;
 pub use resources::policies::check_policy_name;

@@ -4,6 +4,7 @@ use crate::events::{self, EventLog};
 use crate::state::RouterState;
 use crate::{AdminState, Problem, readiness, routes};
 use axum::Router;
+use headwater_node_admin_api::access::{CHALLENGE, PROOF, proof};
 use headwater_node_auth::RefusalLog;
 use headwater_node_env::{BoxFuture, Env, Listener};
 use headwater_node_http::connection::{self, Executor, Handlers, Timeouts};
@@ -24,6 +25,8 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 pub struct Settings {
     /// If set, requests must present it as a bearer token.
     pub token: Option<String>,
+    /// Whether the node has generated that token. Only such a token is proved, because a proof lets anyone test guesses.
+    pub is_token_generated: bool,
     /// Also accepted, for GET requests and dry runs only.
     pub read_token: Option<String>,
     /// Whether the listener uses TLS, in which case it also offers HTTP/2.
@@ -38,6 +41,7 @@ pub struct Admin {
     state: RouterState,
     service: Arc<AdminService>,
     http2: bool,
+    generated_token: Option<Arc<str>>,
 }
 
 impl Settings {
@@ -56,7 +60,8 @@ impl Settings {
             vote_gate: Arc::default(),
         };
         let service = into_service(routes::table().into_router(&state));
-        Admin { state, service, http2: self.https }
+        let generated_token = if self.is_token_generated { state.token.clone() } else { None };
+        Admin { state, service, http2: self.https, generated_token }
     }
 }
 
@@ -95,6 +100,8 @@ impl Admin {
         let builder = Builder::new(Executor::new(env, timeouts));
         let builder = Arc::new(if self.http2 { builder } else { builder.http1_only() });
 
+        let service = self.proving_service(listener.local().port());
+
         // They end with the listener, because a process can outlive its node.
         let mut connections = tokio::task::JoinSet::new();
         while let Ok(permit) = permits.clone().acquire_owned().await {
@@ -108,7 +115,7 @@ impl Admin {
             };
 
             let env = env.clone();
-            let service = self.service.clone();
+            let service = service.clone();
             let builder = builder.clone();
             while connections.try_join_next().is_some() {}
             connections.spawn(async move {
@@ -119,6 +126,25 @@ impl Admin {
                 connection::serve(socket, &builder, &env, timeouts, shutdown, permit, handlers).await;
             });
         }
+    }
+
+    /// Responds to challenges, so that a command sends the generated token to no other listener.
+    fn proving_service(&self, port: u16) -> Arc<AdminService> {
+        let service = self.service.clone();
+        let Some(token) = self.generated_token.clone() else { return service };
+
+        Arc::new(move |request| {
+            let challenge = request.headers().get(CHALLENGE).and_then(|value| value.to_str().ok());
+            let answer = challenge.and_then(|text| HeaderValue::try_from(proof(text, port, &token)).ok());
+            let responding = service(request);
+            Box::pin(async move {
+                let mut response = responding.await;
+                if let Some(answer) = answer {
+                    response.headers_mut().insert(PROOF, answer);
+                }
+                response
+            })
+        })
     }
 }
 

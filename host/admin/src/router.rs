@@ -1,8 +1,10 @@
 //! Builds the axum router from a route table.
 //!
-//! Requests are checked in this order: authorization (401, 403), startup (503), path (404), method (405).
+//! Requests are checked in this order: authorization (401, 403), startup (503), path (404), method (405), and inputs
+//! that a change would ignore (400, 412).
 
 use crate::extract::StreamName;
+use crate::ignored::{self, Inputs};
 use crate::state::RouterState;
 use crate::{Problem, access, audit, quorum};
 use axum::Router;
@@ -14,6 +16,7 @@ use http::{Method, Uri};
 use std::sync::Arc;
 use tower::ServiceExt;
 use utoipa::openapi::OpenApi;
+use utoipa::openapi::path::Operation;
 use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
 
 const STREAMS: &str = "/admin/streams";
@@ -126,8 +129,8 @@ fn path((_, paths, _): &Route) -> String {
     paths.paths.keys().cloned().collect()
 }
 
-/// The methods of a route, each with the id of its operation.
-fn operations((_, paths, _): &Route) -> impl Iterator<Item = (Method, String)> {
+/// The methods of a route, each with its operation.
+fn operations((_, paths, _): &Route) -> impl Iterator<Item = (Method, &Operation)> {
     let methods = paths.paths.values().flat_map(|item| {
         [
             (Method::GET, &item.get),
@@ -136,9 +139,7 @@ fn operations((_, paths, _): &Route) -> impl Iterator<Item = (Method, String)> {
             (Method::DELETE, &item.delete),
         ]
     });
-    methods.filter_map(|(method, operation)| {
-        Some((method, operation.as_ref()?.operation_id.clone().unwrap_or_default()))
-    })
+    methods.filter_map(|(method, operation)| Some((method, operation.as_ref()?)))
 }
 
 /// The value of the `Allow` header.
@@ -146,10 +147,16 @@ fn allowed_methods(route: &Route) -> String {
     Vec::from_iter(operations(route).map(|(method, _)| method.to_string())).join(", ")
 }
 
-/// Adds the audit of changes to the handlers of a route, and rejects other methods.
+/// Adds the checks and the audit of changes to the handlers of a route, and rejects other methods.
 fn complete(route: Route, allow: String, state: &RouterState) -> MethodRouter<RouterState> {
-    let audited = audit::Operations::new(&path(&route), operations(&route));
+    let inputs: Arc<[_]> =
+        operations(&route).map(|(method, operation)| Inputs::of(method, operation)).collect();
+    let ids = operations(&route)
+        .map(|(method, operation)| (method, operation.operation_id.clone().unwrap_or_default()));
+    let audited = audit::Operations::new(&path(&route), ids);
+
     let (_, _, handlers) = route;
+    let handlers = handlers.route_layer(from_fn_with_state((state.clone(), inputs), ignored::refuse));
     let handlers = handlers.route_layer(from_fn_with_state((state.clone(), audited), audit::record));
 
     let reject = |method: Method, uri: Uri| async move { Problem::method(&method, uri.path(), allow) };

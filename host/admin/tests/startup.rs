@@ -23,6 +23,7 @@ async fn authorization_and_startup_are_checked_before_routing() {
     let listener = env.net.bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let address = listener.local().to_string();
     let settings = Settings {
+        is_token_generated: false,
         token: Some("secret".to_owned()),
         read_token: None,
         https: false,

@@ -2,6 +2,7 @@
 
 use crate::client::{AdminClient, AdminFlags};
 use crate::credentials::{Credentials, token_variable};
+use crate::node_address::{DEFAULT_URL, NodeAddress, any_address, is_elsewhere};
 use crate::stream::connect::connect;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
@@ -16,9 +17,9 @@ pub(crate) struct AnyApiFlags {
     #[command(flatten)]
     sources: Sources,
     /// List through this client listener, with the stream token from --token-file or HEADWATER_TOKEN. Also
-    /// used if HEADWATER_TOKEN is set and neither --admin nor --token-file is.
-    #[arg(long = "url", env = "HEADWATER_URL", value_name = "URL", default_value = "http://127.0.0.1:4437")]
-    node: String,
+    /// used without --admin and an admin token, if HEADWATER_TOKEN is set or HEADWATER_URL names another node.
+    #[arg(long = "url", env = "HEADWATER_URL", value_name = "URL", default_value = DEFAULT_URL, value_parser = any_address())]
+    node: NodeAddress,
     #[command(flatten)]
     admin: AdminFlags,
 }
@@ -42,10 +43,12 @@ impl AnyApiFlags {
         }
         let has_admin_settings =
             sources.admin.or(sources.token_file).is_some() || Variables::read().admin_token.is_some();
-        let has_only_stream_token = token_variable().is_some() && !has_admin_settings;
-        if !is_flag(sources.node) && !has_only_stream_token {
+        let has_stream_settings = token_variable().is_some() || is_elsewhere(&node);
+        if !is_flag(sources.node) && (has_admin_settings || !has_stream_settings) {
             return Ok(Api::Admin(Box::new(admin.client(env)?)));
         }
+
+        node.check(&env)?;
         // The variable names the admin token, which a client listener must not get.
         let token_file = admin.token_file.filter(|_| is_flag(sources.token_file));
         Ok(Api::Streams(connect(&env, &node, &Credentials { token_file, ca: admin.ca })?))

@@ -1,19 +1,19 @@
 //! The admin API client. It follows no redirects, and never repeats a request that may have had an effect.
 
 use crate::credentials::{CaArgs, file_token, variable_token};
+use crate::generated_token::GeneratedToken;
+use crate::node_address::{DEFAULT_ADMIN_URL, NodeAddress, any_address};
 use crate::output::format::sanitize;
 use crate::remedy;
-use crate::serve::data_directory;
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use clap::Args;
 use headwater_client::internal::{
-    Connector, ErrorBody, Proxies, Roots, Token, Transport, explain_foreign, is_gateway_error, is_loopback,
-    node_url, parse_url,
+    Connector, ErrorBody, Proxies, Roots, Token, Transport, explain_foreign, is_gateway_error, node_url,
+    parse_url,
 };
 use headwater_node_env::Env;
 use headwater_node_protocol::public_admin;
-use headwater_node_server::secret::admin_token_file;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
 use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
@@ -37,10 +37,11 @@ pub(crate) struct AdminFlags {
         long = "admin",
         env = "HEADWATER_ADMIN_URL",
         value_name = "URL",
-        default_value = "http://127.0.0.1:4537",
+        default_value = DEFAULT_ADMIN_URL,
+        value_parser = any_address(),
         global = true
     )]
-    pub url: String,
+    pub url: NodeAddress,
     /// File containing the bearer token for the admin API. Defaults to the token in HEADWATER_ADMIN_TOKEN.
     #[arg(
         long = "token-file",
@@ -60,6 +61,7 @@ pub(crate) struct AdminFlags {
 impl AdminFlags {
     /// Creates a client and reads the files that the flags name.
     pub(crate) fn client(&self, env: Env) -> anyhow::Result<AdminClient> {
+        self.url.check(&env)?;
         let roots = self.ca.roots(&env)?;
         AdminClient::new(env, &self.url, self.token_file.as_deref(), roots)
     }
@@ -73,6 +75,8 @@ pub struct AdminClient {
     /// What precedes the paths of the API, once the first request has found that out.
     prefix: OnceLock<String>,
     token: Token,
+    /// Becomes the token, if none was given and the node proves that it has generated this one.
+    generated: Option<GeneratedToken>,
     timeout: Duration,
     prefers_minimal: bool,
 }
@@ -158,7 +162,11 @@ impl AdminClient {
     /// Creates a client and reads its token file, if any.
     pub fn new(env: Env, url: &str, token_file: Option<&Path>, roots: Roots) -> anyhow::Result<AdminClient> {
         let base = parse_url(&node_url(url)?)?;
-        let token = admin_token(&env, token_file, &base)?;
+        let token = match token_file {
+            Some(file) => file_token(&env, file, admin_bearer)?,
+            None => variable_token("HEADWATER_ADMIN_TOKEN")?,
+        };
+        let generated = if token.current().is_none() { GeneratedToken::find(&env, &base) } else { None };
         let transport = Transport::new(Connector::new(env.clone(), roots).with_proxies(Proxies::from_env()));
         Ok(AdminClient {
             env,
@@ -166,6 +174,7 @@ impl AdminClient {
             base,
             prefix: OnceLock::new(),
             token,
+            generated,
             timeout: DEFAULT_TIMEOUT,
             prefers_minimal: false,
         })
@@ -245,6 +254,13 @@ impl AdminClient {
 
     /// Repeats a rejected request if the token file has changed.
     async fn authorized(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<Reply> {
+        if self.token.current().is_none()
+            && let Some(generated) = &self.generated
+            && let Some(token) = generated.for_listener(&self.env, &self.transport, &self.base).await?
+        {
+            self.token.set(admin_bearer(token)?);
+        }
+
         let token = self.token.current();
         let reply = self.prefixed(&method, path, &body).await?;
         let is_rejected = reply.response.status == StatusCode::UNAUTHORIZED;
@@ -332,21 +348,6 @@ impl AdminClient {
             source: Source::of(&head.headers),
         })
     }
-}
-
-/// The token of the flag or the variable, or else the one that a node on this machine has generated.
-fn admin_token(env: &Env, file: Option<&Path>, base: &Url) -> anyhow::Result<Token> {
-    if let Some(file) = file {
-        return file_token(env, file, admin_bearer);
-    }
-
-    let given = variable_token("HEADWATER_ADMIN_TOKEN")?;
-    if given.current().is_some() || !is_loopback(base) {
-        return Ok(given);
-    }
-
-    let file = data_directory::of_local_node(env).map(|data| admin_token_file(&data));
-    Ok(file.and_then(|file| file_token(env, &file, admin_bearer).ok()).unwrap_or_default())
 }
 
 /// Unlike a stream token, the admin token may be any text that fits in a header.

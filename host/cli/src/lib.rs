@@ -21,6 +21,7 @@ mod confirm;
 mod copy;
 mod credentials;
 mod dev;
+mod generated_token;
 mod helm;
 mod help;
 mod local_cluster;
@@ -30,6 +31,8 @@ mod misspelling;
 #[cfg(test)]
 mod mock;
 mod nesting;
+mod new_store;
+mod node_address;
 mod output;
 mod paths;
 mod policy;
@@ -55,7 +58,6 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use futures_util::FutureExt;
 use headwater_node_admin_api::Exit;
 use headwater_node_env::Env;
-use rustix::fs::Mode;
 use std::ffi::OsString;
 use std::io::Write;
 use std::process::ExitCode;
@@ -153,7 +155,7 @@ pub fn main() -> ExitCode {
     }
 
     let mut arguments: Vec<OsString> = std::env::args_os().collect();
-    let definition = Cli::command();
+    let definition = dev::ignore_service_link(Cli::command());
     let spelling = misspelling::check(&definition, &arguments);
     let completed = serve::arguments::complete(&Env::real(), definition, &mut arguments);
     let logs_json = serve::log_format::select(&arguments, completed.as_ref().err());
@@ -192,7 +194,7 @@ pub fn main() -> ExitCode {
         cli.command,
         Command::Serve(_) | Command::Restore(_) | Command::Backup(_) | Command::Verify(_)
     ) {
-        make_new_files_private();
+        headwater_node_env::make_new_files_private();
     }
 
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
@@ -214,13 +216,6 @@ pub fn main() -> ExitCode {
     runtime.shutdown_background();
     headwater_node_env::stderr::flush();
     exit
-}
-
-/// Keeps other users out of all that this process and its libraries create. The group keeps what the umask gives it,
-/// as Kubernetes' `fsGroup` needs.
-fn make_new_files_private() {
-    let inherited = rustix::process::umask(Mode::RWXO);
-    rustix::process::umask(inherited | Mode::RWXO);
 }
 
 fn parse(definition: clap::Command, arguments: Vec<OsString>) -> Result<Cli, clap::Error> {

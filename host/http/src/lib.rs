@@ -28,6 +28,7 @@ mod frontend;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
 mod handlers;
+pub mod ignored;
 mod observation;
 mod process;
 mod quorum;

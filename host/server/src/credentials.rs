@@ -36,7 +36,7 @@ pub(crate) struct Credentials {
     /// Set by [`load_auth`] if `--jwks` is a file.
     pub key_file: Option<KeyFile>,
     /// Whether `admin_token` is the node's own, instead of a setting.
-    is_admin_generated: bool,
+    pub is_admin_generated: bool,
     /// What is wrong with the secondary cluster secret, which is accepted so that a rotation can end.
     pub secondary_flaw: Option<&'static str>,
 }

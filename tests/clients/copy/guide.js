@@ -5,7 +5,7 @@ import { YjsProvider } from "@durable-streams/y-durable-streams"
 import { YjsServer } from "@durable-streams/y-durable-streams/server"
 import { Doc } from "yjs"
 import { end } from "../end.js"
-import { copy, exists, file, headwater, reference, remove, start, until } from "./common.js"
+import { JSON_TYPE, copy, create, exists, file, headwater, reference, remove, start, succeed, until } from "./common.js"
 
 const THRESHOLD = 1024
 // What `node_modules/.bin/headwater` links to.
@@ -37,14 +37,33 @@ async function check(docId, source, destination, move) {
   assert.equal(loaded.toString(), text.toString())
 }
 
-await check("omitted", reference, headwater, async (from, to) => {
-  const run = start([from, to, "--follow", "--names", file("names", ".updates")], {}, [process.execPath, LAUNCHER])
+await check("named", reference, headwater, async (from, to) => {
+  const names = file("names", ".updates\n.index")
+  const run = start([from, to, "--follow", "--names", names], {}, [process.execPath, LAUNCHER])
   await run.until(() => exists(`${to}.updates`))
   run.kill("SIGINT")
-  await run.ends(0, /copied 1 of 1 stream/)
+  await run.ends(0, /copied 1 of 2 streams.*, 1 skipped/)
 })
-await check("deleted", headwater, reference, async (from, to) => {
-  await copy(from, to)
+await check("listed", headwater, reference, async (from, to) => {
+  await start([from, to]).ends(0, /skipped .index and .snapshots[^]*, 2 skipped/)
+})
+await check("one-by-one", headwater, reference, async (from, to) => {
+  for (const name of [".index", ".updates"]) await copy(from + name, to + name)
+})
+await check("index-of-an-earlier-copy", headwater, reference, async (from, to) => {
+  await create(`${to}.index`, JSON_TYPE, await (await fetch(`${from}.index?offset=-1`)).text())
+  await start([from, to]).ends(1, /without its last edits; delete that stream/)
   await remove(`${to}.index`)
+  await copy(from, to)
+
+  // Only the snapshot has the edits that are trimmed.
+  const offset = (await fetch(`${from}.updates`, { method: "HEAD" })).headers.get("stream-next-offset")
+  await succeed("POST", `${from}.updates/__ds/trim?before=${offset}`)
+  await start([from, `${reference}/trimmed/`]).ends(1, /only a snapshot has the first edits/)
 })
+
+// An index without updates beside it is an ordinary stream.
+await create(`${headwater}/other/.index`, JSON_TYPE, "1")
+await copy(`${headwater}/other/`, `${reference}/other/`)
+assert.ok(await exists(`${reference}/other/.index`))
 end("passed")

@@ -50,6 +50,33 @@ fn a_lost_response_does_not_give_away_the_log_of_a_silent_job() {
 }
 
 #[test]
+fn one_of_two_jobs_starts_if_both_lose_the_response_to_their_create() {
+    run(async {
+        let cluster = one_node().await?;
+        let late = Proxy::start(&cluster.node(1).base()).await?;
+        let early = Proxy::start(&cluster.node(1).base()).await?;
+
+        // The create of one job fails before it reaches the node, and its retry comes after the other's.
+        late.hold_creates();
+        let mut loser = Process::start(&cluster, &format!("run /log --url {} -- echo ran", late.url))?;
+        late.has_affected("PUT /log ", 1).await?;
+        early.lose_next_create(Loss::BadGateway);
+        let mut owner = Process::start(&cluster, &format!("run /log --url {} -- cat", early.url))?;
+        expect_log(&cluster, "/log", "", "open").await?;
+        late.fail_held_creates();
+
+        loser.exits(1).await?;
+        loser.prints("already exists; choose another name").await?;
+        assert_eq!(loser.stdout(), "");
+
+        owner.write("own\n").await?;
+        drop(owner.child.stdin.take());
+        owner.exits(0).await?;
+        expect_log(&cluster, "/log", "own\n", "completed").await
+    });
+}
+
+#[test]
 fn the_404_of_a_proxy_loses_no_line() {
     run(async {
         let cluster = one_node().await?;

@@ -23,6 +23,7 @@ pub enum Loss {
 #[derive(Default)]
 struct State {
     next_create: Option<Loss>,
+    holds_creates: bool,
     has_no_route: bool,
     /// The requests that were refused, or whose response was lost.
     affected: Vec<String>,
@@ -52,6 +53,16 @@ impl Proxy {
 
     pub fn lose_next_create(&self, loss: Loss) {
         self.state.send_modify(|state| state.next_create = Some(loss));
+    }
+
+    /// Keeps creates from the node, until [`Proxy::fail_held_creates`].
+    pub fn hold_creates(&self) {
+        self.state.send_modify(|state| state.holds_creates = true);
+    }
+
+    /// Responds 502 to the creates that were held, and passes later ones on.
+    pub fn fail_held_creates(&self) {
+        self.state.send_modify(|state| state.holds_creates = false);
     }
 
     /// Without a route, every request gets a plain 404, as from Traefik while a container restarts.
@@ -102,17 +113,23 @@ async fn relay(mut client: TcpStream, node: String, state: watch::Sender<State>)
         }
 
         let mut is_refused = false;
+        let mut is_held = false;
         state.send_modify(|state| {
             is_refused = state.has_no_route;
             if request.starts_with(b"PUT ") {
                 loss = state.next_create.take();
+                is_held = state.holds_creates;
             }
-            if is_refused || loss.is_some() {
+            if is_refused || is_held || loss.is_some() {
                 state.affected.push(String::from_utf8_lossy(&request).into_owned());
             }
         });
         if is_refused {
             return respond(client, NOT_FOUND).await;
+        }
+        if is_held {
+            state.subscribe().wait_for(|state| !state.holds_creates).await?;
+            return respond(client, BAD_GATEWAY).await;
         }
         node.write_all(&request).await?;
     }

@@ -2,14 +2,15 @@
 
 use super::streams;
 use crate::body::Json;
-use crate::extract::{LocalNode, StreamName, Unconditional};
+use crate::extract::{LocalNode, StreamName};
 use crate::metadata::{latest_view, propose, wait_for_archive};
-use crate::openapi::{NotFound, NotMatched, StreamParam};
+use crate::openapi::{NotFound, StreamParam};
 use crate::{AdminState, Problem};
 use headwater_node_admin_api::retention::{RetentionRequest, TrimRequest};
 use headwater_node_admin_api::streams::Stream;
 use headwater_node_admin_api::values::seconds;
 use headwater_node_metadata::{self as model, Command, Position, Retention, StreamId};
+use headwater_node_protocol::offset::{self, Offset};
 use std::time::Duration;
 
 /// How long a trim waits for its range to be committed. Longer than an owner's commit interval.
@@ -22,12 +23,11 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
     operation_id = "retain",
     params(StreamParam),
     request_body = RetentionRequest,
-    responses((status = 200, body = Stream, description = "The stream with its new limits."), NotFound, NotMatched),
+    responses((status = 200, body = Stream, description = "The stream with its new limits."), NotFound),
 )]
 pub(crate) async fn set(
     LocalNode(state): LocalNode,
     StreamName(name): StreamName,
-    _: Unconditional,
     Json(RetentionRequest { age, bytes }): Json<RetentionRequest>,
 ) -> Result<Json<Stream>, Problem> {
     let age = age.as_deref().map(seconds).transpose().map_err(Problem::bad)?;
@@ -50,22 +50,27 @@ pub(crate) async fn set(
     operation_id = "trim",
     params(StreamParam),
     request_body = TrimRequest,
-    responses((status = 200, body = Stream, description = "The stream with its new start."), NotFound, NotMatched),
+    responses((status = 200, body = Stream, description = "The stream with its new start."), NotFound),
 )]
 pub(crate) async fn trim(
     LocalNode(state): LocalNode,
     StreamName(name): StreamName,
-    _: Unconditional,
     Json(TrimRequest { before, older_than, keep }): Json<TrimRequest>,
 ) -> Result<Json<Stream>, Problem> {
-    let view = latest_view(&state).await;
+    // An outdated view could hide that the stream is open, and so its last appends.
+    crate::quorum::require(&state)?;
+    let barrier = state.metadata.barrier().await;
+    barrier.map_err(|error| Problem::unavailable(format!("cannot trim {name}: {error}")))?;
+
+    let view = state.metadata.view();
     let stream = streams::find(&view, &name)?;
     let start = match (before, older_than, keep) {
-        (Some(offset), None, None) => Some(streams::resolve_offset(&view, stream, &offset)?),
+        (Some(text), None, None) if offset::parse(&text) == Ok(Offset::Now) => {
+            Some(tail(&state, stream).await?)
+        }
+        (Some(text), None, None) => Some(streams::resolve_offset(&view, stream, &text)?),
         (None, Some(age), None) => {
-            let limit = Retention { age: Some(seconds(&age).map_err(Problem::bad)?), bytes: None };
-            let now_ms = state.metadata.lease().earliest_ms().ok_or_else(streams::cluster_time_unknown)?;
-            view.first_kept(stream, limit, now_ms)
+            start_of_recent(&state, &view, stream, seconds(&age).map_err(Problem::bad)?).await?
         }
         (None, None, Some(bytes)) => start_of_last(&state, stream, bytes).await?,
         _ => return Err(Problem::bad("set exactly one of `before`, `older_than` and `keep`")),
@@ -79,14 +84,38 @@ pub(crate) async fn trim(
     streams::current(&state, &name)
 }
 
+/// The end of the last acknowledged append.
+async fn tail(state: &AdminState, stream: &model::Stream) -> Result<Position, Problem> {
+    streams::durable_tail(state, stream).await.ok_or_else(|| {
+        Problem::unavailable(format!(
+            "cannot trim {}: its owner has not reported the last appends; nothing was trimmed, so retry",
+            stream.name
+        ))
+    })
+}
+
+/// The start of the data of the last `age` seconds, or `None` if that trims nothing.
+async fn start_of_recent(
+    state: &AdminState,
+    view: &model::View,
+    stream: &model::Stream,
+    age: u64,
+) -> Result<Option<Position>, Problem> {
+    if age == 0 {
+        return tail(state, stream).await.map(Some);
+    }
+
+    let now_ms = state.metadata.lease().earliest_ms().ok_or_else(streams::cluster_time_unknown)?;
+    Ok(view.first_kept(stream, Retention { age: Some(age), bytes: None }, now_ms))
+}
+
 /// The start of an append from which a stream has at least `bytes`, or `None` if that trims nothing.
 async fn start_of_last(
     state: &AdminState,
     stream: &model::Stream,
     bytes: u64,
 ) -> Result<Option<Position>, Problem> {
-    let tail = streams::durable_tail(state, stream).await.unwrap_or(stream.end);
-    let first_kept = Position(tail.0.saturating_sub(bytes));
+    let first_kept = Position(tail(state, stream).await?.0.saturating_sub(bytes));
     if first_kept <= stream.start {
         return Ok(None);
     }

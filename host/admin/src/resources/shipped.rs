@@ -52,8 +52,6 @@ pub(crate) async fn list() -> Json<Vec<ShippedPolicy>> {
 pub(crate) async fn push(
     LocalNode(state): LocalNode,
     PathParam(name): PathParam,
-    // Ignored, but dropping a body that is still arriving makes hyper close the connection.
-    _body: axum::body::Body,
 ) -> Result<(StatusCode, Json<PushedPolicy>), Problem> {
     let Some(component) = shipped::get(&name) else {
         let names = Vec::from_iter(shipped::names()).join(", ");

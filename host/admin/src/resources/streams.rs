@@ -1,9 +1,9 @@
 //! Lists and inspects streams, and accepts data loss on damaged ones.
 
 use crate::body::Json;
-use crate::extract::{LocalNode, Query, StreamName, Unconditional};
+use crate::extract::{LocalNode, Query, StreamName};
 use crate::metadata::{latest_view, propose};
-use crate::openapi::{BadRequest, Conflict, NotFound, NotMatched, StreamParam};
+use crate::openapi::{BadRequest, Conflict, NotFound, StreamParam};
 use crate::{AdminState, Problem};
 use futures_util::future::join;
 use headwater_node_admin_api::retention::Retention;
@@ -130,15 +130,12 @@ fn describe_reason(reason: model::CloseReason) -> CloseReason {
     params(StreamParam),
     responses(
         (status = 200, body = Stream, description = "The stream, which accepts appends again."),
-        NotFound, Conflict, NotMatched,
+        NotFound, Conflict,
     ),
 )]
 pub(crate) async fn accept_loss(
     LocalNode(state): LocalNode,
     StreamName(name): StreamName,
-    _: Unconditional,
-    // Ignored, but dropping a body that is still arriving makes hyper close the connection.
-    _body: axum::body::Body,
 ) -> Result<Json<Stream>, Problem> {
     let view = latest_view(&state).await;
     let stream = find(&view, &name)?;

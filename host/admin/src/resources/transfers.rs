@@ -2,9 +2,9 @@
 
 use super::streams;
 use crate::body::Json;
-use crate::extract::{LocalNode, Query, Unconditional};
+use crate::extract::{LocalNode, Query};
 use crate::metadata::{check_outcome, latest_view, propose};
-use crate::openapi::{BadRequest, Conflict, NotFound, NotMatched};
+use crate::openapi::{BadRequest, Conflict, NotFound};
 use crate::{AdminState, Problem, deadline};
 use headwater_node_admin_api::streams::Stream;
 use headwater_node_admin_api::transfers::{StreamQuery, TransferRequest};
@@ -21,12 +21,11 @@ use std::sync::Arc;
     request_body = TransferRequest,
     responses(
         (status = 202, body = Stream, description = "The transfer is recorded. The source node performs it."),
-        NotFound, Conflict, NotMatched,
+        NotFound, Conflict,
     ),
 )]
 pub(crate) async fn start(
     LocalNode(state): LocalNode,
-    _: Unconditional,
     Json(TransferRequest { stream: name, to, force }): Json<TransferRequest>,
 ) -> Result<(StatusCode, Json<Stream>), Problem> {
     let (_guard, has_time) = deadline::start(&state.env);
@@ -101,13 +100,12 @@ async fn checked_command(
     params(StreamQuery),
     responses(
         (status = 200, body = Stream, description = "The stream."),
-        BadRequest, NotFound, Conflict, NotMatched,
+        BadRequest, NotFound, Conflict,
     ),
 )]
 pub(crate) async fn cancel(
     LocalNode(state): LocalNode,
     Query(query): Query<StreamQuery>,
-    _: Unconditional,
 ) -> Result<Json<Stream>, Problem> {
     let view = latest_view(&state).await;
     let stream = streams::find(&view, &query.stream)?;

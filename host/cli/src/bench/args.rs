@@ -2,6 +2,7 @@
 
 use super::{batch, failover, readers, restore};
 use crate::credentials::Credentials;
+use crate::node_address::{AddressParser, DEFAULT_URL, NodeAddress};
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use headwater_client::internal::{node_url, parse_url};
@@ -20,8 +21,8 @@ pub(crate) struct BenchArgs {
     #[command(subcommand)]
     pub(super) command: Option<BenchCommand>,
     /// URL under which to create streams, on any node or any other Durable Streams server.
-    #[arg(long, env = "HEADWATER_URL", value_name = "URL", default_value = "http://127.0.0.1:4437", value_parser = node_url)]
-    pub url: String,
+    #[arg(long, env = "HEADWATER_URL", value_name = "URL", default_value = DEFAULT_URL, value_parser = AddressParser(node_url))]
+    pub url: NodeAddress,
     /// Number of connections, each with one request in flight.
     #[arg(long, value_name = "N", default_value_t = 64)]
     pub connections: usize,

@@ -33,7 +33,10 @@ pub(crate) async fn run(mut args: BenchArgs, env: Env) -> anyhow::Result<Exit> {
         Some(BenchCommand::Failover(args)) => failover::run(args, env).boxed_local(),
         Some(BenchCommand::Readers(args)) => readers::run(args, env).boxed_local(),
         Some(BenchCommand::Restore(args)) => restore::run(args, env).boxed_local(),
-        None => throughput::run(args, env).boxed_local(),
+        None => {
+            args.url.check(&env)?;
+            throughput::run(args, env).boxed_local()
+        }
     };
     running.await
 }

@@ -194,8 +194,8 @@ pub(crate) enum ClusterCommand {
         /// Stream name (its URL path).
         #[arg(value_parser = stream_path)]
         name: String,
-        /// Trim everything before this offset, taken from an earlier response. `now` trims all committed
-        /// data.
+        /// Trim everything before this offset, taken from an earlier response. `now` trims every
+        /// acknowledged append.
         #[arg(long, value_name = "OFFSET", group = "cutoff")]
         before: Option<String>,
         /// Trim data older than this.

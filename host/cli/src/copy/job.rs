@@ -1,6 +1,5 @@
 //! Keeps one name at the destination equal to one at the source, while streams come and go under both.
 
-use super::Run;
 use super::destination::head_or_create;
 use super::format::Format;
 use super::progress::State;
@@ -8,6 +7,7 @@ use super::reader::Reader;
 use super::settings::{Settings, is_headwater, may_have_expired};
 use super::side::{Failure, Side};
 use super::transfer::Transfer;
+use super::{Run, yjs};
 use crate::paths;
 use anyhow::{Result, bail, ensure};
 use headwater_client::Expiry;
@@ -63,6 +63,11 @@ impl Job {
 
     /// Copies what the source holds now. With `is_check`, also makes sure that what was copied earlier still holds.
     pub(crate) async fn catch_up(&mut self, run: &Run, is_check: bool) -> Result<State> {
+        if self.transfer.is_none() && yjs::is_snapshot(run, &self.source_path).await? {
+            self.has_found_source = true;
+            return Ok(State::Skipped);
+        }
+
         let state = self.reconcile(run, is_check).await?;
         if let Some(twin) = &mut self.twin {
             twin.reconcile(run, is_check).await?;
@@ -124,6 +129,7 @@ impl Job {
         let from = run.source.stream_at(self.source_path.clone());
         let source = Side::Source.head(&from).await?;
         self.has_found_source = true;
+        yjs::check_updates(run, &self.source_path, &self.destination_path, &source).await?;
 
         let mut reader = Reader::new(Side::Source, from, Format::of(&source.content_type));
         if previous.is_none() {

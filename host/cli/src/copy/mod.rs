@@ -18,6 +18,7 @@ mod selection;
 mod settings;
 mod side;
 mod transfer;
+mod yjs;
 
 pub(crate) use args::CopyArgs;
 
@@ -97,6 +98,12 @@ pub(crate) async fn run(args: CopyArgs, env: Env) -> Result<Exit> {
         args.from.path
     );
 
+    if run.progress.count(State::Skipped).get() > 0 {
+        note!(
+            "skipped .index and .snapshots of Yjs documents, which refer to offsets of the source; .updates has every \
+             edit"
+        );
+    }
     note!("{}", run.progress.summary());
     Ok(if run.progress.count(State::Failed).get() == 0 { Exit::Done } else { Exit::Error })
 }

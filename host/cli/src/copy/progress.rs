@@ -15,6 +15,8 @@ pub(crate) enum State {
     Closed,
     /// Deleted or expired, with no copy that would outlive it for good.
     Gone,
+    /// Left out, because the copy of a Yjs document is whole only without it.
+    Skipped,
     Failed,
 }
 
@@ -24,6 +26,7 @@ pub(crate) struct Progress {
     open: Cell<u64>,
     closed: Cell<u64>,
     gone: Cell<u64>,
+    skipped: Cell<u64>,
     failed: Cell<u64>,
     /// The number of streams that the check at the end of `--follow` has yet to visit.
     pub unchecked: Cell<u64>,
@@ -41,6 +44,7 @@ impl Progress {
             State::Open => &self.open,
             State::Closed => &self.closed,
             State::Gone => &self.gone,
+            State::Skipped => &self.skipped,
             State::Failed => &self.failed,
         }
     }
@@ -86,7 +90,11 @@ impl Progress {
         let copied = byte_size(self.copied_bytes.get());
         let matched = byte_size(self.matched_bytes.get());
         let mut text = format!(", {copied} written, {matched} already there");
-        for (count, state) in [(self.gone.get(), "no longer at the source"), (self.failed.get(), "failed")] {
+        for (count, state) in [
+            (self.gone.get(), "no longer at the source"),
+            (self.skipped.get(), "skipped"),
+            (self.failed.get(), "failed"),
+        ] {
             if count > 0 {
                 text += &format!(", {count} {state}");
             }

@@ -92,6 +92,7 @@ impl Entry {
         let is_listed = || selection.is_listed(&self.job.source_path);
         match self.state {
             Some(State::Failed) => round == Round::Last,
+            Some(State::Skipped) => false,
             _ if round == Round::Renewal => self.job.needs_renewal(now),
             None | Some(State::Open) => true,
             Some(State::Closed) => round != Round::Poll || is_listed() == Some(false),

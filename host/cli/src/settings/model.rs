@@ -1,6 +1,7 @@
 //! The settings of a cluster, with one spelling for each value, so that two of them can be compared. Pure.
 
 use crate::output::format::escape;
+use crate::tenants::inheritance::{covering, parent};
 use headwater_node_admin_api::balance::{parse_budget, parse_cooldown};
 use headwater_node_admin_api::defaults::DefaultsRequest;
 use headwater_node_admin_api::policies::FailureMode;
@@ -81,6 +82,20 @@ impl Item {
         match self {
             Item::Defaults(prefix) | Item::Quota { prefix, .. } => Some(prefix),
             _ => None,
+        }
+    }
+
+    /// The items that apply to this one's prefix while it does not exist. Only the first that exists does.
+    pub(super) fn ancestors(&self) -> Vec<Item> {
+        match self {
+            Item::Defaults(prefix) => {
+                let shorter = covering(prefix).filter(|other| other != prefix);
+                shorter.map(|other| Item::Defaults(other.to_owned())).collect()
+            }
+            Item::Quota { prefix, each: false } => Vec::from_iter(
+                parent(prefix).map(|parent| Item::Quota { prefix: parent.to_owned(), each: true }),
+            ),
+            _ => Vec::new(),
         }
     }
 

@@ -44,7 +44,7 @@ impl Rollout {
         let mut policy = None;
         for change in changes {
             match change {
-                Change { item: Item::Node(id), from: Some(from), to: Some(to) } => {
+                Change { item: Item::Node(id), from: Some(from), to: Some(to), .. } => {
                     let [from, to] = [from, to].map(|fields| node_state(*id, fields));
                     for (stage, state) in stages(from, to) {
                         let position = if stage == 0 { position_of_activation(&steps) } else { steps.len() };

@@ -5,7 +5,7 @@ use super::model::{Fields, Item, Settings, literal, text_of};
 use crate::output::format::{plural, short_digest};
 use crate::policy::diff;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_NAMED: usize = 5;
 
@@ -21,6 +21,8 @@ pub(super) struct Change {
     pub item: Item,
     pub from: Option<Fields>,
     pub to: Option<Fields>,
+    /// The settings that a new quota or new defaults take from their prefix, because they replace inherited ones.
+    pub lifts: Vec<String>,
 }
 
 impl Plan {
@@ -40,7 +42,11 @@ impl Plan {
                 }
             };
             if from != to.as_ref() {
-                plan.changes.push(Change { item: item.clone(), from: from.cloned(), to });
+                let lifts = match (from, &to) {
+                    (None, Some(fields)) => lifts(item, fields, current, file),
+                    _ => Vec::new(),
+                };
+                plan.changes.push(Change { item: item.clone(), from: from.cloned(), to, lifts });
             }
         }
         plan
@@ -87,6 +93,25 @@ impl Plan {
     }
 }
 
+/// Describes the fields that a new item lacks, and that its prefix has inherited or would inherit from the file.
+fn lifts(item: &Item, fields: &Fields, current: &Settings, file: &File) -> Vec<String> {
+    let ancestors = item.ancestors();
+    let mut lifts = BTreeMap::new();
+    for settings in [current, &file.settings] {
+        let nearest = ancestors.iter().find_map(|ancestor| settings.get_key_value(ancestor));
+        let Some((ancestor, inherited)) = nearest else { continue };
+
+        for (key, value) in inherited {
+            if !value.is_null() && !fields.contains_key(key) {
+                lifts
+                    .entry(key)
+                    .or_insert_with(|| format!("{key} = {} of the {ancestor}", literal(key, value)));
+            }
+        }
+    }
+    lifts.into_values().collect()
+}
+
 /// Whether a field of the active policy stays if the file omits it. As in a deployment, only an update inherits.
 fn is_inherited(key: &str, active: &Fields, listed: &Fields) -> bool {
     let is_same = |key| active.get(key) == listed.get(key);
@@ -107,6 +132,9 @@ impl Change {
         }
         if let Some(prefix) = self.item.prefix() {
             change["prefix"] = json!(prefix);
+        }
+        if !self.lifts.is_empty() {
+            change["lifts"] = json!(self.lifts);
         }
         change
     }
@@ -132,7 +160,8 @@ impl Change {
 
         let [old, new] = [from, to].map(|fields| text_of(fields, "config").unwrap_or_default());
         let config = diff(old, new).into_iter().map(|line| format!("    {line}").trim_end().to_owned());
-        [head.trim_end_matches(": ").to_owned()].into_iter().chain(config).collect()
+        let lifts = self.lifts.iter().map(|lift| format!("    lifts {lift}"));
+        [head.trim_end_matches(": ").to_owned()].into_iter().chain(config).chain(lifts).collect()
     }
 }
 

@@ -87,8 +87,9 @@ mod tests {
 
     #[test]
     fn a_longer_prefix_is_set_first_and_removed_last() {
-        let wave =
-            |prefix: &str, to| wave(&Change { item: Item::Defaults(prefix.to_owned()), from: None, to });
+        let wave = |prefix: &str, to| {
+            wave(&Change { item: Item::Defaults(prefix.to_owned()), from: None, to, lifts: Vec::new() })
+        };
         let prefixes = ["/", "/a", "/a/", "/a/b", "/a/b/"];
         let sets = prefixes.iter().rev().map(|prefix| wave(prefix, Some(Fields::new())));
         let removals = prefixes.iter().map(|prefix| wave(prefix, None));

@@ -4,24 +4,40 @@ use super::history::HistoryArgs;
 use super::leftovers::LeftoverArgs;
 use super::list::ListArgs;
 use super::run::RunArgs;
+use crate::address::{locate_stream, split_url};
 use crate::credentials::Credentials;
+use crate::node_address::{DEFAULT_URL, NodeAddress, any_address};
 use clap::{Args, Subcommand, ValueEnum};
 use headwater_client::CloseReason;
 use headwater_node_admin_api::values::duration;
+use headwater_node_env::Env;
 use headwater_node_metadata::MAX_CLOSE_AFTER;
 use std::path::PathBuf;
 use std::time::Duration;
-
-pub(crate) const DEFAULT_URL: &str = "http://127.0.0.1:4437";
 
 /// The node to connect to.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct UrlArgs {
     /// URL or HOST:PORT of any node in the cluster.
-    #[arg(long, env = "HEADWATER_URL", value_name = "URL", default_value = DEFAULT_URL)]
-    pub url: String,
+    #[arg(long, env = "HEADWATER_URL", value_name = "URL", default_value = DEFAULT_URL, value_parser = any_address())]
+    pub url: NodeAddress,
     #[command(flatten)]
     pub credentials: Credentials,
+}
+
+impl UrlArgs {
+    /// Resolves a stream's name or URL to a node and a name.
+    pub(crate) fn locate<'a>(&'a self, env: &Env, stream: &'a str) -> anyhow::Result<(&'a str, &'a str)> {
+        if self.uses_default(stream) {
+            self.url.check(env)?;
+        }
+        locate_stream(stream, &self.url)
+    }
+
+    /// Whether neither a setting nor the stream's URL names the node.
+    pub(crate) fn uses_default(&self, stream: &str) -> bool {
+        self.url.is_default && split_url(stream).is_none()
+    }
 }
 
 /// Stream commands.

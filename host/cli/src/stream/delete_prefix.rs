@@ -6,7 +6,6 @@
 use super::args::UrlArgs;
 use super::connect::connect;
 use super::leftovers::{self, LeftoverArgs};
-use crate::address::locate_stream;
 use crate::confirm::confirm;
 use crate::output::format::{plural, sanitize};
 use crate::paths;
@@ -30,7 +29,8 @@ pub(crate) async fn run(
     node: &UrlArgs,
     admin: LeftoverArgs,
 ) -> Result<()> {
-    let (url, prefix) = locate_stream(prefix, &node.url)?;
+    admin.check_cluster(node, prefix)?;
+    let (url, prefix) = node.locate(env, prefix)?;
     let prefix = parse(prefix, is_confirmed).map_err(ConfigError)?;
     let client = connect(env, url, &node.credentials)?;
     let names = list(&client, &prefix).await.context("cannot list the streams to delete")?;

@@ -1,7 +1,9 @@
 //! Names what `headwater delete --prefix` leaves behind, which only the admin API lists.
 
+use super::args::UrlArgs;
 use crate::client::{AdminClient, AdminFlags, decode};
 use crate::credentials::CaArgs;
+use crate::node_address::{DEFAULT_URL, NodeAddress, is_elsewhere};
 use crate::output::format::{plural, sanitize};
 use crate::{paths, secrets};
 use anyhow::Result;
@@ -11,12 +13,12 @@ use headwater_node_admin_api::defaults::DefaultsList;
 use headwater_node_admin_api::tenants::QuotaList;
 use headwater_node_admin_api::tokens::TokenList;
 use headwater_node_env::Env;
+use headwater_node_server::config::ConfigError;
 use http::{Method, StatusCode};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use std::path::PathBuf;
 use std::time::Duration;
 
-const DEFAULT_ADMIN_URL: &str = "http://127.0.0.1:4537";
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// How many of each kind are named.
 const NAMED: usize = 20;
@@ -33,17 +35,29 @@ pub(crate) struct LeftoverArgs {
     admin_token_file: Option<PathBuf>,
 }
 
+impl LeftoverArgs {
+    /// Fails if `stream` would be deleted at the default address, although the admin API is elsewhere.
+    pub(crate) fn check_cluster(&self, node: &UrlArgs, stream: &str) -> Result<(), ConfigError> {
+        let admin = self.admin.as_deref().filter(|url| !url.is_empty());
+        if node.uses_default(stream) && admin.is_some_and(is_elsewhere) {
+            return Err(node.url.refusal("--admin or HEADWATER_ADMIN_URL"));
+        }
+        Ok(())
+    }
+}
+
 /// Never fails, because the streams are deleted by now.
 pub(crate) async fn report(env: &Env, prefix: &str, node_url: &str, ca: &CaArgs, args: LeftoverArgs) {
     // The default admin API may belong to another cluster than a node that the user named.
-    let default = (node_url == super::args::DEFAULT_URL).then(|| DEFAULT_ADMIN_URL.to_owned());
-    let Some(url) = args.admin.or(default) else {
+    let url = NodeAddress::of_admin(args.admin);
+    if url.is_default && node_url != DEFAULT_URL {
         let stream = own_stream(prefix).map(|name| format!(", as does any stream {}", paths::display(name)));
         return note!(
             "Any tokens, defaults and quotas remain{}. To list them, add --admin URL.",
             stream.unwrap_or_default()
         );
-    };
+    }
+
     let shown_url = sanitize(&secrets::hide(&url));
     let admin = AdminFlags { url, token_file: args.admin_token_file, json: false, ca: ca.clone() };
     match async { find(&admin.client(env.clone())?.timeout(TIMEOUT), prefix).await }.await {

@@ -17,7 +17,6 @@ mod signals;
 
 pub(crate) use args::StreamCommand;
 
-use crate::address::locate_stream;
 use crate::{paths, remedy};
 use args::UrlArgs;
 use headwater_node_env::Env;
@@ -30,14 +29,14 @@ pub(crate) async fn run(command: StreamCommand, env: Env) -> anyhow::Result<Exit
 
 async fn dispatch(command: StreamCommand, env: Env) -> anyhow::Result<ExitCode> {
     let open = |name: &str, node: &UrlArgs| {
-        let (url, name) = locate_stream(name, &node.url)?;
+        let (url, name) = node.locate(&env, name)?;
         anyhow::Ok(connect::connect(&env, url, &node.credentials)?.stream_at(paths::stream(name)))
     };
 
     let result = match command {
         StreamCommand::Create { name, content_type, ttl, expires_at, close_after, node } => {
             let stream = open(&name, &node)?;
-            let (_, name) = locate_stream(&name, &node.url)?;
+            let (_, name) = node.locate(&env, &name)?;
             lifecycle::create(&stream, &env, name, &content_type, ttl, expires_at, close_after).await
         }
         StreamCommand::Append { name, file, lines: true, content_type, close, reason, node, .. } => {
@@ -64,7 +63,10 @@ async fn dispatch(command: StreamCommand, env: Env) -> anyhow::Result<ExitCode> 
         }
         StreamCommand::Head { name, json, node } => inspect::head(&open(&name, &node)?, json).await,
         StreamCommand::Ls(args) => list::run(args, env).await,
-        StreamCommand::Delete { name: Some(name), node, .. } => lifecycle::delete(&open(&name, &node)?).await,
+        StreamCommand::Delete { name: Some(name), leftovers, node, .. } => {
+            leftovers.check_cluster(&node, &name)?;
+            lifecycle::delete(&open(&name, &node)?).await
+        }
         StreamCommand::Delete { name: None, prefix, yes, leftovers, node } => {
             delete_prefix::run(&env, &prefix.unwrap_or_default(), yes, &node, leftovers).await
         }

@@ -1,5 +1,6 @@
 //! `headwater defaults set`, `list` and `remove`.
 
+use super::inheritance::covering;
 use super::limit::{self, Kept, Limit};
 use crate::address::stream_path;
 use crate::client::{AdminClient, AdminFlags, decode};
@@ -27,7 +28,8 @@ pub(crate) struct DefaultsArgs {
 enum DefaultsCommand {
     /// Set defaults of a prefix. Omitted ones are unchanged, and `none` lifts one. Existing streams do not change.
     ///
-    /// A new stream gets the defaults of its longest prefix, unless its request has settings of its own.
+    /// A new stream gets the defaults of its longest prefix, unless its request has settings of its own. A new prefix
+    /// starts with the defaults that applied to it.
     Set(SetArgs),
     /// List the prefixes and their defaults.
     List,
@@ -104,7 +106,8 @@ pub(crate) async fn run(DefaultsArgs { command, admin }: DefaultsArgs, env: Env)
 async fn set(client: &AdminClient, args: SetArgs) -> anyhow::Result<Value> {
     let all: DefaultsList = decode(&client.get(PATH).await?)?;
     let prefix = canonical_name(&args.prefix).into_owned();
-    let current = all.defaults.iter().find(|defaults| defaults.prefix == prefix);
+    let find = |prefix: &str| all.defaults.iter().find(|defaults| defaults.prefix == prefix);
+    let current = covering(&prefix).find_map(find);
     let limits = current.filter(|_| !args.forever);
 
     let mut kept = Kept::default();
@@ -131,7 +134,8 @@ async fn set(client: &AdminClient, args: SetArgs) -> anyhow::Result<Value> {
 
     let body = client.submit(PATH, &request).await?;
     note!("set the defaults for new streams; existing streams are unchanged");
-    kept.print();
+    let inherited = current.filter(|defaults| defaults.prefix != prefix);
+    kept.print(inherited.map(|defaults| format!("the defaults of {}", defaults.prefix)));
     Ok(body)
 }
 

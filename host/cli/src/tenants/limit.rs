@@ -48,9 +48,13 @@ impl Kept {
         self.0.push(setting);
     }
 
-    pub(crate) fn print(&self) {
-        if !self.0.is_empty() {
-            note!("kept {}", sanitize(&self.0.join(", ")));
+    /// `origin` names the settings that they were copied from, unless those are the prefix's own.
+    pub(crate) fn print(&self, origin: Option<String>) {
+        if self.0.is_empty() {
+            return;
         }
+
+        let origin = origin.map(|origin| format!(", copied from {origin}")).unwrap_or_default();
+        note!("kept {}{}", sanitize(&self.0.join(", ")), sanitize(&origin));
     }
 }

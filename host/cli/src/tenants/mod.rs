@@ -2,6 +2,7 @@
 
 pub(crate) mod defaults;
 pub(crate) mod erasure;
+pub(crate) mod inheritance;
 mod limit;
 pub(crate) mod purge;
 pub(crate) mod quota;

@@ -1,10 +1,12 @@
 //! `headwater quota set`, `list` and `remove`.
 
+use super::inheritance::parent;
 use super::limit::{self, Kept, Limit};
 use crate::address::stream_path;
 use crate::client::{AdminClient, AdminFlags, decode};
 use crate::output::format::{byte_size, cell};
 use crate::output::{print_json, print_table};
+use anyhow::bail;
 use clap::{ArgGroup, Args, Subcommand};
 use headwater_node_admin_api::Exit;
 use headwater_node_admin_api::tenants::{Quota, QuotaList, QuotaQuery, QuotaRequest, without_slash};
@@ -25,6 +27,8 @@ pub(crate) struct QuotaArgs {
 #[derive(Subcommand)]
 enum QuotaCommand {
     /// Set limits of a quota. Omitted ones are unchanged, and `none` lifts one. Existing data is never dropped.
+    ///
+    /// A new quota starts with the limits that the prefix had from its parent's --each.
     Set(SetArgs),
     /// List the quotas. `headwater usage` shows how much of them is used.
     List,
@@ -86,8 +90,12 @@ pub(crate) async fn run(QuotaArgs { command, admin }: QuotaArgs, env: Env) -> an
 async fn set(client: &AdminClient, args: SetArgs) -> anyhow::Result<(Value, Vec<Quota>)> {
     let all: QuotaList = decode(&client.get(PATH).await?)?;
     let prefix = format!("{}/", without_slash(&canonical_name(&args.target.prefix)));
-    let current = all.quotas.iter().find(|quota| quota.prefix == prefix && quota.each == args.target.each);
-    let limits = current.map(|quota| &quota.limits);
+    let find =
+        |prefix: &str, each| all.quotas.iter().find(|quota| quota.prefix == prefix && quota.each == each);
+    let own = find(&prefix, args.target.each);
+    let inherited =
+        if args.target.each { None } else { parent(&prefix).and_then(|parent| find(parent, true)) };
+    let limits = own.or(inherited).map(|quota| &quota.limits);
 
     let mut kept = Kept::default();
     let mut request = QuotaRequest::default();
@@ -96,13 +104,21 @@ async fn set(client: &AdminClient, args: SetArgs) -> anyhow::Result<(Value, Vec<
     request.live_readers =
         kept.merge("--live-readers", args.live_readers, limits.and_then(|it| it.live_readers));
     if request == QuotaRequest::default() {
+        if let Some(inherited) = inherited {
+            bail!(
+                "cannot lift every limit of {prefix}: without a quota of its own, it gets that of each segment of {}; \
+                 give it one high limit instead, or run `headwater quota remove` to return to that quota",
+                inherited.prefix
+            );
+        }
         return Ok((remove(client, args.target).await?, Vec::new()));
     }
 
     request.prefix = args.target.prefix;
     request.each = args.target.each;
     let body = client.submit(PATH, &request).await?;
-    kept.print();
+    let origin = if own.is_none() { inherited } else { None };
+    kept.print(origin.map(|quota| format!("the quota of each segment of {}", quota.prefix)));
 
     let quota: Quota = decode(&body)?;
     Ok((body, vec![quota]))

@@ -6,6 +6,7 @@ use crate::body::Body;
 use crate::capacity::Origin;
 use crate::error::Problem;
 use crate::exchange::Exchange;
+use crate::ignored;
 use crate::request::Sender;
 use crate::route::PolicyInput;
 use crate::shared::Shared;
@@ -47,6 +48,7 @@ pub(crate) async fn handle(
         None => None,
     };
     exchange.credential = grant.clone().map(|grant| Credential::new(grant, sender == Sender::Client));
+    ignored::refuse(head, Some(rest), exchange).await?;
 
     if matches!(rest, action::TRIM | action::RENEW) {
         let mut result = action::handle(shared, input, root, rest, id, exchange).await;

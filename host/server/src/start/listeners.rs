@@ -43,6 +43,7 @@ pub(crate) async fn open(
 
     let admin_settings = headwater_node_admin::Settings {
         token: credentials.admin_token.clone(),
+        is_token_generated: credentials.is_admin_generated,
         read_token: credentials.admin_read_token.clone(),
         https: settings.tls.is_https(),
         client_timeout: settings.client.client_timeout,

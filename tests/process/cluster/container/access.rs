@@ -2,9 +2,13 @@
 
 use super::{Container, TOKEN, expect_text};
 use anyhow::{Result, ensure};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use headwater_harness::{Client, run};
+use std::cell::RefCell;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 
 const CREATE_TOKEN: &str = "token create --prefix / --allow read";
 
@@ -94,5 +98,69 @@ fn only_the_user_of_a_node_has_its_generated_admin_token() {
             }
         }
         Ok(())
+    });
+}
+
+/// Accepts connections, records what clients send, and passes it on to `target`.
+async fn tunnel(listener: TcpListener, target: String, sent: &RefCell<Vec<u8>>) -> Result<()> {
+    let mut connections = FuturesUnordered::new();
+    let relay = async |mut client: TcpStream| -> Result<()> {
+        let mut node = TcpStream::connect(&target).await?;
+        let (mut from_client, mut to_client) = client.split();
+        let (mut from_node, mut to_node) = node.split();
+        let record = async {
+            let mut bytes = Vec::with_capacity(4096);
+            while from_client.read_buf(&mut bytes).await? > 0 {
+                sent.borrow_mut().extend(&bytes);
+                to_node.write_all(&bytes).await?;
+                bytes.clear();
+            }
+            Ok(())
+        };
+        tokio::try_join!(record, tokio::io::copy(&mut from_node, &mut to_client))?;
+        Ok(())
+    };
+
+    loop {
+        tokio::select! {
+            accepted = listener.accept() => connections.push(relay(accepted?.0)),
+            Some(_) = connections.next() => {}
+        }
+    }
+}
+
+/// Checks that a command sends no token through a tunnel from `address` to `target`.
+async fn expect_no_token(container: &Container, address: &str, target: &str) -> Result<()> {
+    let listener = TcpListener::bind(address).await?;
+    let line = format!("{CREATE_TOKEN} --admin {}", listener.local_addr()?);
+    let sent = RefCell::default();
+    tokio::select! {
+        result = tunnel(listener, target.to_owned(), &sent) => result?,
+        output = container.exec(&line, 1) => expect_text(&output?, "missing bearer token")?,
+    }
+
+    let sent = String::from_utf8(sent.take())?;
+    ensure!(sent.contains("POST /admin/tokens") && !sent.contains("Bearer"), "{sent}");
+    Ok(())
+}
+
+#[test]
+fn the_generated_admin_token_is_sent_to_no_tunnel() {
+    run(async {
+        let local = Container::new()?;
+        let mut node = local.start("").await?;
+        let remote = Container::new()?;
+        let _remote_node = remote.start("").await?;
+        let local_admin = &local.variables["HEADWATER_ADMIN"];
+        let remote_admin = &remote.variables["HEADWATER_ADMIN"];
+        local.wait_for(CREATE_TOKEN).await?;
+
+        expect_no_token(&local, "127.0.0.1:0", remote_admin).await?;
+        // Another user could relay to the node itself.
+        expect_no_token(&local, "127.0.0.1:0", local_admin).await?;
+
+        // This closes its stdin, which stops it, and the tunnel takes its port.
+        node.wait().await?;
+        expect_no_token(&local, local_admin, remote_admin).await
     });
 }

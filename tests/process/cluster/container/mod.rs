@@ -1,6 +1,10 @@
 //! The binary as a container runs it: configured by variables, which the commands of `docker exec` share.
 
 mod access;
+#[cfg(target_os = "linux")]
+mod addresses;
+#[cfg(target_os = "linux")]
+mod default_acl;
 mod json_log;
 mod probe;
 mod variables;

@@ -246,3 +246,49 @@ fn lines_expire_close_to_their_age_limit() {
         Ok(())
     });
 }
+
+#[test]
+fn a_trim_of_everything_includes_uncommitted_appends() {
+    scenario(async |cluster| {
+        crate::harness::operator::start(cluster, 3).await?;
+        let client = cluster.client();
+        let owner = crate::harness::operator::placed_stream(cluster, 1, "/s").await?;
+        for (node, flag, value) in [
+            (owner, "--before", "now"),
+            (next(owner), "--before", "now"),
+            (1, "--keep", "0"),
+            (2, "--older-than", "0s"),
+        ] {
+            append(&client, "/s", "secret").await?;
+            cluster.command(node, &["trim", "/s", flag, value]).await?;
+            cluster.assert_converged().await;
+            cluster.expect_content("/s", "").await.with_context(|| format!("{flag} on node {node}"))?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_trim_of_everything_fails_while_the_owner_cannot_report_its_tail() {
+    scenario(async |cluster| {
+        crate::harness::operator::start(cluster, 3).await?;
+        let client = cluster.client();
+        client.create(url(1, "/s")).await?;
+        append(&client, "/s", "secret").await?;
+        let owner = cluster.owner(1, "/s").context("no owner")?;
+        cluster.kill(owner);
+
+        let refused = trim(cluster, "/s", json!({ "before": "now" })).await?;
+        ensure!(refused.status == 503, "{}", refused.describe());
+
+        eventually("the trim after the failover", || async {
+            trim(cluster, "/s", json!({ "before": "now" })).await?.expect(200)
+        })
+        .await?;
+        cluster.assert_converged().await;
+        let survivor = cluster.running()[0];
+        let read = client.get(url(survivor, "/s?offset=-1")).follow().await?;
+        ensure!(read.status.is_success() && read.text().is_empty(), "{}", read.describe());
+        Ok(())
+    });
+}

@@ -5,6 +5,7 @@ mod batches;
 mod conditional_changes;
 mod forwarding;
 mod if_match;
+mod ignored;
 mod in_flight;
 mod redirects;
 mod responses;

@@ -48,8 +48,8 @@ fn a_record_has_no_secret() {
     scenario(async |cluster| {
         start(cluster, 1).await?;
         let request = json!({ "prefixes": ["/"], "allow": ["read"] });
-        let token =
-            cluster.api(1).post("/admin/tokens?secret=confidential", &request).await?.expect(200)?.json()?;
+        cluster.api(1).post("/admin/tokens?secret=confidential", &request).await?.expect(400)?;
+        let token = cluster.api(1).post("/admin/tokens", &request).await?.expect(200)?.json()?;
         let secret = token["token"].as_str().context("no token")?;
         let id = token["id"].as_str().context("no id")?;
         cluster.admin(1, http::Method::DELETE, &format!("/admin/tokens/{secret}"), "").await;

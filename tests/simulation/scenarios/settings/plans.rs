@@ -78,6 +78,26 @@ fn only_prune_removes_and_only_within_a_section() {
 }
 
 #[test]
+fn the_plan_names_the_inherited_settings_that_a_new_prefix_lifts() {
+    scenario(async |cluster| {
+        start(cluster, 1).await?;
+        let general = "quotas.'/t/'.each = { streams = 5, bytes = '1GiB' }\ndefaults.'/t/'.ttl = '1d'\n";
+        let special = "quotas.'/t/acme/'.streams = 50\ndefaults.'/t/acme/a/'.retain-bytes = 9\n";
+        let lifts = [
+            r#"    lifts bytes = "1GiB" of the quota of each segment of /t/"#,
+            r#"    lifts ttl = "1d" of the defaults /t/"#,
+        ];
+        apply_nothing(cluster, format!("{general}{special}"), "--dry-run", DIFFERS, &lifts).await?;
+
+        apply(cluster, general, "", 0, &[]).await?;
+        apply_nothing(cluster, special, "--dry-run --json", DIFFERS, &["\"lifts\""]).await?;
+        let applied = apply(cluster, special, "", 0, &lifts).await?;
+        assert_eq!(applied.stdout.matches("lifts").count(), 2);
+        Ok(())
+    });
+}
+
+#[test]
 fn a_mistake_anywhere_changes_nothing() {
     scenario(async |cluster| {
         start(cluster, 1).await?;

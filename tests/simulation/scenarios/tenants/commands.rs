@@ -69,3 +69,45 @@ fn limits_of_a_quota_that_are_omitted_stay() {
         Ok(())
     });
 }
+
+#[test]
+fn a_new_quota_starts_from_that_of_each_segment() {
+    scenario(async |cluster| {
+        cluster.bootstrap(1).await;
+        let copied = "--bytes 7, copied from the quota of each segment of /t/";
+        for (arguments, kept, expected) in [
+            ("/t/ --each --streams 5 --bytes 7", "", json!([5, 7, null])),
+            ("/t/acme/ --streams 50", copied, json!([50, 7, null])),
+            ("/t/%62 --streams none", copied, json!([null, 7, null])),
+            ("/t/acme --bytes none", "--streams 50", json!([50, null, null])),
+            ("/t/acme --live-readers 1", "--streams 50", json!([50, null, 1])),
+            // The quota of the enclosing segment still applies to these.
+            ("/t/c/d/ --streams 1", "", json!([1, null, null])),
+            ("/t/c/ --each --streams 1", "", json!([1, null, null])),
+        ] {
+            let fields = ["streams", "bytes", "live_readers"];
+            check(cluster, &format!("quota set {arguments}"), kept, &fields, expected).await?;
+        }
+
+        expect_on(cluster, 1, "quota set /t/b/ --bytes none", 1, &["cannot lift every limit"]).await.map(drop)
+    });
+}
+
+#[test]
+fn new_defaults_start_from_those_of_the_longest_prefix() {
+    scenario(async |cluster| {
+        cluster.bootstrap(1).await;
+        for (arguments, kept, expected) in [
+            ("/a --ttl 1h", "", json!(["60m", null])),
+            ("/ab/ --retain-bytes 1", "", json!([null, 1])),
+            ("/a/b/ --retain-bytes 2", "--ttl 1h, copied from the defaults of /a", json!(["60m", 2])),
+            ("/a/b/c/d --ttl none", "--retain-bytes 2, copied from the defaults of /a/b/", json!([null, 2])),
+            ("/a/kept/ --forever", "", json!([null, null])),
+            ("/a/kept/b/ --retain-bytes 3", "", json!([null, 3])),
+        ] {
+            check(cluster, &format!("defaults set {arguments}"), kept, &["ttl", "retain_bytes"], expected)
+                .await?;
+        }
+        Ok(())
+    });
+}

@@ -17,7 +17,6 @@ pub(crate) use args::RunArgs;
 
 use super::signals::{self, STOP_TIMEOUT, Stop};
 use super::{connect, lifecycle};
-use crate::address::locate_stream;
 use crate::credentials::variables_with_token;
 use crate::output::format::sanitize;
 use crate::paths;
@@ -81,7 +80,7 @@ fn prepare_command(args: &RunArgs, token: &Token) -> io::Result<(Command, pipe::
 }
 
 fn open_stream(env: &Env, args: &RunArgs, token: Token) -> Result<Stream> {
-    let (url, name) = locate_stream(&args.name, &args.node.url)?;
+    let (url, name) = args.node.locate(env, &args.name)?;
     lifecycle::check_name(name)?;
     let mut builder = connect::builder(env, url, &args.node.credentials.ca, token)?
         .reconnect_timeout(Duration::MAX)
