@@ -134,6 +134,9 @@ async fn follow_failures_and_backup(reader: &mut Reader) -> Result<()> {
     let (_, rest) = split(RECOVERY, "## Get a deleted stream back")?;
     let (get_back, _) = split(rest, "\n## ")?;
 
+    let (mistake, get_back) = split(get_back, "1. Put a time")?;
+    reader.follow(mistake).await?;
+
     // The temporary node must change neither the backup nor a WAL store that an operator's shell names.
     reader.enter("cp -R backup before; export HEADWATER_WAL_STORE=$PWD/live-wal", "").await?;
     reader.follow(get_back).await?;

@@ -71,7 +71,8 @@ fn nothing_is_lost_while_nodes_and_stores_fail() {
 async fn back_up(deployment: &Deployment, end: Instant) -> Result<()> {
     let (to, mut complete, mut failed) = (deployment.backup_url(), 0, 0);
     while Instant::now() < end {
-        match deployment.command(&["backup", "--to", &to]).await {
+        // States expire during the run.
+        match deployment.command(&["backup", "--to", &to, "--keep", "2m"]).await {
             Ok(_) => complete += 1,
             Err(error) => {
                 println!("{error:#}");

@@ -80,7 +80,7 @@ pub use command::*;
 pub use defaults::{Defaults, DefaultsExtension};
 pub use digest::{Digests, sha256};
 pub use model::*;
-pub use pin::{Pin, PinCommand};
+pub use pin::{BackupRun, Pin, PinCommand};
 pub use placement::*;
 pub use records::*;
 pub use runs::Runs;

@@ -71,6 +71,7 @@ impl Command {
         use Command::*;
         // No wildcard, so that a new command does not compile until it has a version.
         match self {
+            Pin(crate::PinCommand::Record(..)) => V23,
             Subscribe(crate::Subscribe::Change { .. }) => V21,
             SetNode { .. }
             | Evict { .. }

@@ -24,7 +24,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("tls", "transport"),
     ("archive", "metadata-disk raft store"),
     ("stream", "protocol raft store"),
-    ("restore", "archive raft store stream"),
+    ("restore", "archive protocol raft store stream"),
     ("auth", "outbound protocol raft"),
     ("peer", "policy protocol raft stream transport"),
     ("subscriptions", "outbound peer protocol raft stream transport"),

@@ -1,6 +1,6 @@
 //! The `backup`, `verify` and `restore` commands across store types.
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use headwater_harness::cluster::Store;
 use headwater_harness::{Cluster, files_below, reads_everywhere, run};
 use serde_json::{Value, json};
@@ -67,5 +67,59 @@ fn a_cluster_moves_from_a_directory_to_s3_and_back() {
         ensure!(stderr.contains("cannot read") && !typo.exists(), "{stderr}");
         headwater(2, &["backup", "--to", "memory://", "--admin", last.node(1).admin().base()], &env).await?;
         Ok(())
+    });
+}
+
+#[test]
+fn a_deleted_stream_outlives_later_runs_and_a_wrong_clock() {
+    run(async {
+        let builder = || headwater_harness::cluster!().nodes(1).slow_eviction();
+        let (source, target) = tokio::try_join!(builder().start(), builder().prepare())?;
+        let client = source.client();
+        let env = BTreeMap::new();
+        let admin = source.node(1).admin();
+        let store = target.node(1).settings().store;
+        let back_up = ["backup", "--json", "--to", &store, "--admin", admin.base()];
+
+        client.create(source.url(1, "/a")).await?;
+        client.append(source.url(1, "/a"), "precious").await?;
+        headwater(0, &back_up, &env).await?;
+        client.delete(source.url(1, "/a")).send().await?.expect(204)?;
+        headwater(0, &back_up, &env).await?;
+        let year_ahead = BTreeMap::from([("HEADWATER_FAULT_CLOCK_OFFSET_MS".into(), "31536000000".into())]);
+        let summary: Value = serde_json::from_str(&headwater(0, &back_up, &year_ahead).await?.0)?;
+        ensure!(summary["keep_ms"] == 7 * 86_400_000 && summary["pruned_objects"] == 0, "{summary}");
+
+        let (listing, _) = headwater(0, &["verify", "--store", &store], &env).await?;
+        let states =
+            Vec::from_iter(listing.lines().filter_map(|line| line.strip_prefix("state ")?.split_once(": ")));
+        let [(first, "1 stream"), (second, "0 streams"), (third, "0 streams")] = states[..] else {
+            bail!("{listing}");
+        };
+
+        // On a cluster's own store, and before the first state, nothing happens.
+        let data = source.dir().join("unused");
+        let restore = ["restore", "--yes", "--node-id", "1", "--data", data.to_str().unwrap()];
+        for (code, store, at, message) in [
+            (1, source.store_url(), first, "--at needs a backup"),
+            (1, &store, "2001-01-01T02:00:00+02:00", "no state from before 2001-01-01T00:00:00.000Z"),
+            (2, &store, "yesterday", "RFC 3339"),
+        ] {
+            let (_, stderr) =
+                headwater(code, &[&restore[..], &["--store", store, "--at", at]].concat(), &env).await?;
+            ensure!(stderr.contains(message), "{stderr}");
+        }
+        client.create(source.url(1, "/still-serving")).await?;
+
+        for flag in ["--dry-run", "--yes"] {
+            let output = target.node(1).restore(&["--at", first, flag], "").await?;
+            ensure!(output.status.success(), "{output:?}");
+            let stdout = String::from_utf8(output.stdout)?;
+            let discarded =
+                Vec::from_iter(stdout.lines().filter_map(|line| line.strip_prefix("discards the state of ")));
+            ensure!(discarded == [second, third] && stdout.contains("restore a copy"), "{stdout}");
+        }
+        target.start_all().await?;
+        reads_everywhere(&target, "/a", b"precious").await
     });
 }

@@ -63,10 +63,21 @@ impl Cluster {
     }
 
     pub async fn plan_restore(&mut self, machine: &str, node: u64) -> Result<PlannedRestore> {
+        self.plan_restore_at(machine, node, None).await
+    }
+
+    /// Plans a restore with `--at`.
+    pub async fn plan_restore_at(
+        &mut self,
+        machine: &str,
+        node: u64,
+        at_ms: Option<u64>,
+    ) -> Result<PlannedRestore> {
         let (process, env, stores) = self.process(machine, node);
         let options =
             RestoreOptions { data: self.config(node).node.data, node: NodeId(node), secret: Vec::new() };
-        let restore = process.spawn(async { Restore::plan(env, stores, options, &|_| {}).await }).await??;
+        let restore =
+            process.spawn(async move { Restore::plan(env, stores, options, at_ms, &|_| {}).await }).await??;
         Ok(PlannedRestore { machine: machine.to_owned(), node, restore, process })
     }
 

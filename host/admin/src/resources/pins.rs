@@ -1,12 +1,12 @@
 //! Pins, which let a backup read the store while the cluster runs.
 
 use crate::body::Json;
-use crate::extract::{LocalNode, PathParam};
+use crate::extract::{LocalNode, PathParam, Query};
 use crate::metadata::propose;
 use crate::openapi::{BadRequest, Conflict, NotFound, PinParam};
 use crate::{AdminState, Problem};
-use headwater_node_admin_api::pins::Pin;
-use headwater_node_metadata::{Command, PinCommand};
+use headwater_node_admin_api::pins::{Pin, RenewQuery};
+use headwater_node_metadata::{BackupRun, Command, PinCommand};
 
 /// Suspend garbage collection for a backup
 ///
@@ -26,7 +26,7 @@ pub(crate) async fn acquire(LocalNode(state): LocalNode) -> Result<Json<Pin>, Pr
     post,
     path = "/admin/pins/{pin}",
     operation_id = "renewPin",
-    params(PinParam),
+    params(PinParam, RenewQuery),
     responses(
         (status = 200, body = Pin, description = "The pin has existed since it was acquired."),
         BadRequest,
@@ -37,8 +37,16 @@ pub(crate) async fn acquire(LocalNode(state): LocalNode) -> Result<Json<Pin>, Pr
 pub(crate) async fn renew(
     LocalNode(state): LocalNode,
     PathParam(id): PathParam,
+    Query(query): Query<RenewQuery>,
 ) -> Result<Json<Pin>, Problem> {
-    change(&state, parse_id(&id)?, PinCommand::Renew).await
+    let id = parse_id(&id)?;
+    match (query.destination, query.run) {
+        (None, None) => change(&state, id, PinCommand::Renew).await,
+        (Some(destination), Some(number)) => {
+            change(&state, id, |id| PinCommand::Record(id, BackupRun { destination, number })).await
+        }
+        _ => Err(Problem::bad("pass both `destination` and `run`, or neither".to_owned())),
+    }
 }
 
 /// Release a pin
@@ -56,12 +64,20 @@ pub(crate) async fn release(
     change(&state, parse_id(&id)?, PinCommand::Release).await
 }
 
-async fn change(state: &AdminState, id: u64, command: fn(u64) -> PinCommand) -> Result<Json<Pin>, Problem> {
+async fn change(
+    state: &AdminState,
+    id: u64,
+    command: impl FnOnce(u64) -> PinCommand,
+) -> Result<Json<Pin>, Problem> {
     propose(state, Command::Pin(command(id))).await?;
     // A backup reads its metadata from the archive, and a cluster fenced by a restore must not confirm a pin.
     let index = state.metadata.view().index();
     state.metadata.archive(index).await.map_err(|error| Problem::unavailable(error.to_string()))?;
-    Ok(Json(Pin { id: format!("{id:016x}"), store: state.store_url.clone() }))
+    Ok(Json(Pin {
+        id: format!("{id:016x}"),
+        store: state.store_url.clone(),
+        now_ms: Some(state.env.now_ms()),
+    }))
 }
 
 fn parse_id(text: &str) -> Result<u64, Problem> {

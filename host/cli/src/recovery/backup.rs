@@ -5,15 +5,18 @@ use crate::client::{AdminClient, AdminFlags, decode};
 use crate::output::format::{byte_size, plural, sanitize};
 use crate::output::{out, print_json};
 use crate::shutdown::stop_signal;
-use crate::{nesting, store_owner};
+use crate::{nesting, new_store, store_owner};
 use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
 use clap::Args;
-use headwater_node_admin_api::{Exit, pins};
+use headwater_node_admin_api::{Exit, pins, values};
 use headwater_node_env::Env;
-use headwater_node_restore::backup::{self, Pin};
+use headwater_node_metadata::BackupRun;
+use headwater_node_protocol::time;
+use headwater_node_restore::backup::{self, Pin, Summary};
 use headwater_node_store::Store;
 use http::{Method, StatusCode};
+use std::time::Duration;
 
 /// Prefix of the store variables that apply only to the destination.
 const DESTINATION_PREFIX: &str = "HEADWATER_BACKUP_";
@@ -29,6 +32,10 @@ pub(crate) struct BackupArgs {
     /// applies to AZURE_* and GOOGLE_*.
     #[arg(long, value_name = "URL", value_parser = store::persistent_url)]
     to: String,
+    /// Keep each state for this long after the next one, including the data that was erased since. 0s keeps only
+    /// the latest. Defaults to 7d, or to the previous run's value if that is longer.
+    #[arg(long, value_name = "TIME", value_parser = values::duration)]
+    keep: Option<Duration>,
     /// The cluster's store, if this machine reaches it under a different URL than the nodes do.
     #[arg(long, value_name = "URL", value_parser = store::persistent_url)]
     store: Option<String>,
@@ -43,6 +50,9 @@ pub(crate) struct BackupArgs {
 struct RemotePin {
     client: AdminClient,
     id: u64,
+    env: Env,
+    /// How far the cluster's clock is ahead of this machine's.
+    clock_offset_ms: i64,
 }
 
 impl RemotePin {
@@ -56,8 +66,16 @@ impl Pin for RemotePin {
         self.id
     }
 
-    async fn renew(&self) -> Result<bool> {
-        match self.client.request(Method::POST, &self.path(), Bytes::new()).await?.status {
+    fn now_ms(&self) -> u64 {
+        self.env.now_ms().saturating_add_signed(self.clock_offset_ms)
+    }
+
+    async fn renew(&self, run: Option<BackupRun>) -> Result<bool> {
+        let mut path = self.path();
+        if let Some(BackupRun { destination, number }) = run {
+            path = format!("{path}?destination={destination}&run={number}");
+        }
+        match self.client.request(Method::POST, &path, Bytes::new()).await?.status {
             StatusCode::OK => Ok(true),
             StatusCode::NOT_FOUND => Ok(false),
             status => Err(anyhow!("the admin API returned {status}")),
@@ -70,7 +88,15 @@ pub(crate) async fn run(args: BackupArgs, env: Env) -> Result<Exit> {
     let client = args.admin.client(env.clone())?;
     let acquired = client.call(Method::POST, "/admin/pins", Bytes::new()).await;
     let acquired: pins::Pin = decode(&acquired.context("cannot start a backup")?)?;
-    let pin = RemotePin { client, id: u64::from_str_radix(&acquired.id, 16).context("invalid pin id")? };
+    let pin = RemotePin {
+        client,
+        id: u64::from_str_radix(&acquired.id, 16).context("invalid pin id")?,
+        env: env.clone(),
+        clock_offset_ms: acquired
+            .now_ms
+            .and_then(|now_ms| now_ms.checked_signed_diff(env.now_ms()))
+            .unwrap_or(0),
+    };
 
     let progress = |message: &str| note!("{}", sanitize(message));
     let copy = async {
@@ -83,7 +109,7 @@ pub(crate) async fn run(args: BackupArgs, env: Env) -> Result<Exit> {
         }
         let destination = open_destination(&args.to, &env).await.context(UNUSABLE)?;
         nesting::refuse_enclosed_source(&source.main, source_url, &destination).await.context(UNUSABLE)?;
-        backup::create(&source, &destination, &pin, &progress).await
+        backup::create(&source, &destination, &pin, args.keep, &progress).await
     };
     let result = tokio::select! {
         result = copy => result,
@@ -98,6 +124,7 @@ pub(crate) async fn run(args: BackupArgs, env: Env) -> Result<Exit> {
     if args.admin.json {
         print_json(&serde_json::to_value(summary)?);
     } else {
+        note!("{}", describe_history(&summary));
         out!(
             "backed up {}: copied {} ({}), reused {}, pruned {}",
             plural(summary.streams, "stream"),
@@ -110,12 +137,30 @@ pub(crate) async fn run(args: BackupArgs, env: Env) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
+fn describe_history(summary: &Summary) -> String {
+    let latest = time::format(summary.state_ms);
+    if summary.keep_ms == 0 {
+        return format!("the destination keeps only the state of {latest}");
+    }
+    format!(
+        "the destination has the states from {} to {latest}, and keeps each for {} after the next",
+        time::format(summary.oldest_state_ms),
+        humantime::format_duration(Duration::from_millis(summary.keep_ms))
+    )
+}
+
 async fn open_destination(url: &str, env: &Env) -> Result<Store> {
     let variables =
         std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     let settings = destination_settings(variables.collect());
     nesting::refuse_enclosing_store(url, env, &settings).await?;
-    Ok(Store::open_with(url, env.clone(), settings)?)
+    new_store::refuse_commented_directory("--to", url)?;
+
+    let destination = Store::open_with(url, env.clone(), settings)?;
+    if new_store::is_commented_bucket(url) {
+        new_store::refuse_empty_bucket("--to", url, &destination).await?;
+    }
+    Ok(destination)
 }
 
 /// The two sets are never merged, so that the source's session token is not sent to another endpoint.

@@ -2,14 +2,16 @@
 
 use super::store::{open_source, persistent_url};
 use crate::confirm::confirm;
-use crate::nesting::{data_directory_warning, spare_store};
-use crate::output::format::sanitize;
+use crate::nesting::{Overlap, spare_store};
+use crate::output::format::{plural, sanitize};
 use crate::output::{out, print_json};
 use crate::{helm, store_owner};
 use clap::Args;
 use headwater_node_admin_api::Exit;
 use headwater_node_env::Env;
 use headwater_node_metadata::NodeId;
+use headwater_node_protocol::time;
+use headwater_node_restore::backup::Selection;
 use headwater_node_restore::{Loss, Reporter, Restore, RestoreOptions, SURVIVOR_GRACE};
 use headwater_node_server::{PeerTlsFlags, secret};
 use serde_json::json;
@@ -24,6 +26,10 @@ pub(crate) struct RestoreArgs {
     /// The cluster's WAL store, if this machine reaches it under a different URL than the nodes did.
     #[arg(long, env = "HEADWATER_WAL_STORE", hide_env_values = true, value_name = "URL")]
     wal_store: Option<String>,
+    /// Restore a backup's last state before this time, such as 2030-01-31T12:00:00Z, instead of its latest.
+    /// `headwater verify` lists the states. A restore discards all the others, so restore a copy.
+    #[arg(long, value_name = "TIME", value_parser = timestamp)]
+    at: Option<u64>,
     /// Empty data directory for the first node.
     #[arg(long, env = "HEADWATER_DATA", value_name = "DIR")]
     data: PathBuf,
@@ -57,11 +63,22 @@ pub(crate) struct RestoreArgs {
     json: bool,
 }
 
+fn timestamp(text: &str) -> Result<u64, &'static str> {
+    time::parse(text).ok_or("expected an RFC 3339 time with a zone, such as 2030-01-31T12:00:00Z")
+}
+
 /// Runs the restore.
 pub(crate) async fn run(args: RestoreArgs, env: Env) -> anyhow::Result<Exit> {
-    let nested_store = data_directory_warning(&persistent_url(&args.store)?, &args.data);
-    let result = restore(args, nested_store.as_deref(), env).await;
-    result.map_err(|error| spare_store(error, nested_store))
+    let overlap = Overlap::find(&persistent_url(&args.store)?, &args.data);
+    if let Some(overlap) = &overlap
+        && overlap.is_in_folder()
+    {
+        anyhow::bail!(overlap.refusal());
+    }
+
+    let warning = overlap.as_ref().map(Overlap::warning);
+    let result = restore(args, warning.as_deref(), env).await;
+    result.map_err(|error| spare_store(error, overlap))
 }
 
 async fn restore(args: RestoreArgs, nested_store: Option<&str>, env: Env) -> anyhow::Result<Exit> {
@@ -79,7 +96,7 @@ async fn restore(args: RestoreArgs, nested_store: Option<&str>, env: Env) -> any
         note!("warning: {warning}");
     }
 
-    let plan = Restore::plan(args.peer_tls.connector(&env)?, stores, options, &progress);
+    let plan = Restore::plan(args.peer_tls.connector(&env)?, stores, options, args.at, &progress);
     let mut restore = reporter.during(Box::pin(plan)).await.map_err(helm::explain_plan_error)?;
     anyhow::ensure!(
         nested_store.is_none() || !restore.is_from_backup(),
@@ -116,6 +133,10 @@ async fn restore(args: RestoreArgs, nested_store: Option<&str>, env: Env) -> any
     }
     describe_loss(&loss, &Loss::default(), &say);
 
+    let state_ms = restore.selection().map(Selection::time_ms);
+    let discarded_ms = restore.selection().map(Selection::discarded_ms).unwrap_or_default();
+    describe_discarded(&discarded_ms, &say);
+
     if args.dry_run {
         say("Dry run: nothing was changed.");
     } else {
@@ -133,7 +154,10 @@ async fn restore(args: RestoreArgs, nested_store: Option<&str>, env: Env) -> any
     }
 
     if args.json {
-        print_json(&json!({ "restored": !args.dry_run, "loss": loss }));
+        print_json(&json!({ "restored": !args.dry_run, "loss": loss,
+        "state_ms": state_ms,
+        "discarded_states_ms": discarded_ms,
+        }));
     }
     Ok(Exit::Done)
 }
@@ -151,6 +175,9 @@ fn next_steps(node: NodeId) -> String {
 fn describe(restore: &Restore, node: NodeId, say: &impl Fn(&str)) {
     let state = restore.state();
     let nodes: Vec<String> = state.nodes().map(|node| node.id.to_string()).collect();
+    if let Some(selection) = restore.selection() {
+        say(&format!("state          {}", time::format(selection.time_ms())));
+    }
     say(&format!("log index      {}", state.index()));
     say(&format!("streams        {}", state.totals().total()));
     say(&format!("subscriptions  {}", state.subscription_count()));
@@ -163,6 +190,19 @@ fn describe(restore: &Restore, node: NodeId, say: &impl Fn(&str)) {
         true => "Restoring turns this backup into the store of a new cluster.",
         false => "Restoring stops all old nodes permanently and invalidates their data directories.",
     });
+}
+
+fn describe_discarded(times_ms: &[u64], say: &impl Fn(&str)) {
+    if times_ms.is_empty() {
+        return;
+    }
+    for time_ms in times_ms {
+        say(&format!("discards the state of {}", time::format(*time_ms)));
+    }
+    say(&format!(
+        "Restoring permanently deletes {} of this backup. To lose none, restore a copy of the backup instead.",
+        plural(times_ms.len() as u64, "other state")
+    ));
 }
 
 /// Prints the part of `loss` that is not in `shown`.

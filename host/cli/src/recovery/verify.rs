@@ -7,8 +7,8 @@ use anyhow::{Result, ensure};
 use clap::Args;
 use headwater_node_admin_api::Exit;
 use headwater_node_env::Env;
+use headwater_node_protocol::time;
 use headwater_node_restore::verify::{Report, verify};
-use std::time::{Duration, UNIX_EPOCH};
 
 /// Arguments of `headwater verify`.
 #[derive(Args, Clone, Debug)]
@@ -43,10 +43,8 @@ pub(crate) async fn run(args: VerifyArgs, env: Env) -> Result<Exit> {
 }
 
 fn print(report: &Report) {
-    let subject = match report.backup_started_ms {
-        Some(ms) => {
-            format!("backup of {}", humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms)))
-        }
+    let subject = match report.states.last() {
+        Some(latest) => format!("backup of {}", time::format(latest.time_ms)),
         None => format!("cluster at index {}", report.index),
     };
     out!(
@@ -56,6 +54,11 @@ fn print(report: &Report) {
         byte_size(report.bytes),
         plural(report.wals, "write-ahead log")
     );
+    for state in &report.states {
+        let streams = state.streams.map_or("unreadable".to_owned(), |count| plural(count, "stream"));
+        let damage = if state.is_intact { "" } else { ", damaged" };
+        out!("state {}: {streams}{damage}", time::format(state.time_ms));
+    }
     for damage in &report.damaged_objects {
         out!("damaged object {}: {}", damage.object, sanitize(&damage.reason));
     }

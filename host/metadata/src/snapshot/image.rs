@@ -17,7 +17,7 @@ use crate::extension::{extension, is_default};
 use crate::health::{Health, LeaseBound};
 use crate::labels::OverriddenLabels;
 use crate::model::*;
-use crate::pin::Pin;
+use crate::pin::{LastRun, Pin};
 use crate::records::*;
 use crate::removal::Removal;
 use crate::salt::OffsetSalt;
@@ -59,6 +59,7 @@ pub(crate) fn encode(state: &State, out: Vec<u8>) -> Vec<u8> {
             removed: state.removed.map().clone().into_iter().collect(),
             addresses: state.addresses.map().clone().into_iter().collect(),
             pins: state.pins.map().clone().into_iter().collect(),
+            backup_runs: state.backup_runs.map().clone().into_iter().collect(),
             archive_floor: state.archive_floor,
             auto_rebalance: state.auto_rebalance,
             first_v15_stream: state.first_v15_stream,
@@ -166,6 +167,7 @@ fn restore<const FORMAT: u32>(mut state: State, image: OwnedImage<FORMAT>) -> Re
     state.auto_rebalance = image.added.auto_rebalance;
     state.first_v15_stream = image.added.first_v15_stream;
     state.pins = image.added.pins.into_iter().collect();
+    state.backup_runs = image.added.backup_runs.into_iter().collect();
     state.removed = image.added.removed.into_iter().collect();
     state.addresses = image.added.addresses.into_iter().collect();
     state.tokens = image.added.tokens.into_iter().collect();
@@ -269,5 +271,6 @@ extension! {
         35 => original_settings: Vec<(SubscriptionId, OriginalSettings)>,
         36 => audited_settings: Vec<(u64, AuditedSettings)>,
         37 => first_lineage_since_restore: Option<StreamId>,
+        38 => backup_runs: Vec<(u64, LastRun)>,
     }
 }

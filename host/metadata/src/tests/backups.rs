@@ -25,6 +25,35 @@ fn renewal_cancels_expiry_but_cannot_revive() {
 }
 
 #[test]
+fn a_state_follows_the_runs_that_it_has_recorded_or_may_have_forgotten() {
+    let mut cluster = Cluster::default();
+    cluster.entry(&Entry::Upgrade(version::V23));
+    let info = NodeInfo { protocol: version::to_protocol(version::V23).into(), ..info(1, 1) };
+    applied(cluster.register(Register { info, ..registration(1, 10) }));
+    let by = session(1, 10);
+    let run = |destination, number| BackupRun { destination, number };
+    let record = |destination, number| Command::Pin(PinCommand::Record(7, run(destination, number)));
+
+    assert_eq!(rejected(cluster.propose(by, record(1, 4))), Rejection::NoPin(7));
+    applied(cluster.propose(by, Command::Pin(PinCommand::Acquire(7))));
+    let loaded = cluster.state.index();
+    assert!(!cluster.state.follows_backup(run(1, 4), loaded));
+
+    // The second record is that of a fenced run, or of a copy of the destination.
+    applied(cluster.propose(by, record(1, 4)));
+    applied(cluster.propose(by, record(1, 2)));
+    assert!(cluster.state.follows_backup(run(1, 4), loaded));
+    assert!(!cluster.state.follows_backup(run(1, 6), loaded));
+
+    for destination in 2..=4 {
+        applied(cluster.propose(by, record(destination, 0)));
+    }
+    assert_eq!(Vec::from_iter(cluster.state.backup_runs.map().keys().copied()), [2, 3, 4]);
+    assert!(cluster.state.follows_backup(run(1, 4), loaded));
+    assert!(!cluster.state.follows_backup(run(5, 0), cluster.state.index()));
+}
+
+#[test]
 fn detach_commits_tails_and_removes_sessions() {
     let (mut cluster, by) = upgraded();
     let id = cluster.opened(by, "/a");

@@ -93,7 +93,7 @@ fn variant_names_and_positions_are_pinned() {
     check_variants::<Delivery>("Webhook WakeStream");
     check_variants::<Origin>("Node Url");
     check_variants::<crate::access::AccessCommand>("CreateToken RevokeToken AddUrlKey");
-    check_variants::<PinCommand>("Acquire Renew Release Expire");
+    check_variants::<PinCommand>("Acquire Renew Release Expire Record");
     check_variants::<Subscribe>("Create Delete Link Unlink Wake Delivered Failed Claim Ack AddKey Change");
     check_variants::<DescriptionChange>("Set Remove");
     check_variants::<Subscribed>("Subscription Woken Idle Done");

@@ -49,6 +49,7 @@ pub(crate) fn check(state: &State) {
     sums.add(state.original_settings.recomputed());
     sums.add(state.signing_keys.recomputed());
     sums.add(state.pins.recomputed());
+    sums.add(state.backup_runs.recomputed());
     sums.add(state.tokens.recomputed());
     sums.add(state.url_keys.recomputed());
     assert_eq!(state.digests(), sums.digests(), "incremental digests match recomputed ones");

@@ -1,7 +1,10 @@
 //! One backup run: claim the destination, copy, commit and prune.
 
+use super::checks::{check_follows, next_start};
+use super::history::{self, DEFAULT_KEEP};
 use super::inventory::Inventory;
 use super::journal::{self, Entry, Event, Manifest};
+use super::obsolete::Obsolete;
 use super::tails::TailWriter;
 use crate::scan::objects::{self, Referenced};
 use crate::scan::wal::PendingWal;
@@ -9,9 +12,10 @@ use crate::scan::wal_stores::WalStores;
 use crate::scan::{Progress, RECHECK_DELAY, wal};
 use anyhow::{Context, Error, Result, anyhow, bail, ensure};
 use bytes::Bytes;
-use futures_util::future::try_join_all;
+use futures_util::future::{try_join, try_join_all, try_join4};
 use headwater_node_archive::{self as archive, current_cluster};
-use headwater_node_metadata::State;
+use headwater_node_metadata::version::V23;
+use headwater_node_metadata::{BackupRun, State};
 use headwater_node_store::{Pinned, Store, Stores, layout};
 use object_store::path::Path;
 use serde::Serialize;
@@ -36,8 +40,10 @@ const BUSY: &str =
 pub trait Pin {
     /// Its id.
     fn id(&self) -> u64;
-    /// Renews it. Returns false if it no longer exists.
-    fn renew(&self) -> impl Future<Output = Result<bool>>;
+    /// Renews it, and has the cluster record `run`. Returns false if it no longer exists.
+    fn renew(&self, run: Option<BackupRun>) -> impl Future<Output = Result<bool>>;
+    /// The time by the cluster's clock, in Unix milliseconds.
+    fn now_ms(&self) -> u64;
 }
 
 /// Statistics of a complete backup.
@@ -55,14 +61,21 @@ pub struct Summary {
     pub reused_objects: u64,
     /// Obsolete data objects deleted from the destination.
     pub pruned_objects: u64,
+    /// The time of the new state, in Unix milliseconds.
+    pub state_ms: u64,
+    /// The time of the oldest state that the destination keeps.
+    pub oldest_state_ms: u64,
+    /// How long it keeps a state after the next one, in milliseconds.
+    pub keep_ms: u64,
 }
 
 /// Backs up everything that was acknowledged before `pin` was acquired. If this fails or is cancelled, the
-/// destination's previous backup remains usable.
+/// destination's states remain usable. Each is kept until `keep` has passed since the commit of the next.
 pub async fn create(
     sources: &Stores,
     destination: &Store,
     pin: &impl Pin,
+    keep: Option<Duration>,
     progress: Progress<'_>,
 ) -> Result<Summary> {
     let source = &sources.main;
@@ -72,7 +85,7 @@ pub async fn create(
         loop {
             source.env().clock.sleep(RENEW_INTERVAL).await;
             // The run confirms the pin where it depends on it.
-            if let Err(error) = pin.renew().await {
+            if let Err(error) = pin.renew(None).await {
                 progress(&format!("cannot renew the pin, will retry: {error:#}"));
             }
         }
@@ -80,12 +93,12 @@ pub async fn create(
     let run = Run { source, destination, pin, progress };
     tokio::select! {
         biased;
-        result = run.execute(sources) => result,
+        result = run.execute(sources, keep) => result,
         never = renewals => never,
     }
 }
 
-fn taken(path: &Path) -> String {
+pub(super) fn taken(path: &Path) -> String {
     format!("{path} exists in the destination with other contents; delete it and rerun the backup")
 }
 
@@ -96,16 +109,41 @@ struct Run<'a, P> {
     progress: Progress<'a>,
 }
 
+/// What a run has copied.
+struct Copied {
+    /// The state of the backup.
+    detached: State,
+    manifest: Manifest,
+    /// The size of each object that it wrote.
+    sizes: Vec<u64>,
+    reused_objects: u64,
+}
+
 impl<P: Pin> Run<'_, P> {
-    async fn execute(&self, sources: &Stores) -> Result<Summary> {
-        let Run { source, destination, progress, .. } = *self;
-        let started_ms = source.env().now_ms();
+    async fn execute(&self, sources: &Stores, keep: Option<Duration>) -> Result<Summary> {
+        let Run { source, destination, pin, progress } = *self;
+        let started_ms = pin.now_ms();
         let cluster = source.cluster_id().await.context("cannot read the source")?.context(WRONG_SOURCE)?;
         let started = self.wait_for_turn(cluster).await?;
-        // The state is loaded last, so that it is at least as new as that of any earlier run.
-        let inventory = Inventory::list(destination).await?;
+
+        // Neither an omitted flag nor one clock that is ahead may shorten the history.
+        let keep = keep.unwrap_or(DEFAULT_KEEP.max(Duration::from_millis(started.keep_ms.unwrap_or(0))));
+        let now_ms = pin.now_ms().min(source.env().now_ms());
+        let previous_run = started.manifest.map_or(0, |previous| previous.run);
+
+        // The state is loaded after the journal, so that it is at least as new as that of any earlier run.
         progress("reading the metadata archive");
-        let state = self.load().await?;
+        let (state, inventory, was_obsolete, oldest) = try_join4(
+            Box::pin(self.load()),
+            Box::pin(Inventory::list(destination)),
+            Box::pin(Obsolete::read(destination, previous_run)),
+            Box::pin(history::oldest_to_keep(destination, &started, keep, now_ms)),
+        )
+        .await?;
+        if let Some(previous) = &started.manifest {
+            check_follows(&state, previous)?;
+        }
+
         let wal_stores = WalStores::open(sources, &state).await;
         let mut wals = Vec::new();
         for wal in wal::pending(&state) {
@@ -114,31 +152,76 @@ impl<P: Pin> Run<'_, P> {
         }
         ensure!(journal::append(destination, &started).await?, SUPERSEDED);
 
-        let (detached, mut summary) = tokio::select! {
+        let manifest = self.new_manifest(&started, &state, started_ms);
+        let Copied { detached, mut manifest, sizes, reused_objects } = tokio::select! {
             biased;
-            result = self.copy(&state, &wals, &inventory) => result?,
+            result = self.copy(&state, &wals, &inventory, manifest) => result?,
             () = self.superseded(&started) => bail!(SUPERSEDED),
         };
 
         progress("writing the metadata");
-        let path = layout::backup_state(started.number);
-        let written = archive::parts::write(destination, &path, &detached).await.context(CANNOT_WRITE)?;
-        ensure!(!written.is_taken, taken(&path));
-        // Both states may be in a temporary file, and this run is about to replace the previous backup.
-        for checked in [state.clone(), detached] {
-            source.env().blocking(move || checked.verify_rows()).await;
-        }
-        inventory.delete_unfinished(destination).await;
-        let manifest = Manifest { run: started.number, index: state.index(), started_ms };
-        let committed = Entry { manifest: Some(manifest), ..started.next(Event::Committed) };
+        // Keep everything that the source references, because the next run may already rely on it.
+        let obsolete = was_obsolete.after_run(inventory.unreferenced(&state), previous_run);
+        try_join(self.write_state(manifest.run, &state, detached), async {
+            obsolete.write(destination, manifest.run).await.context(CANNOT_WRITE)
+        })
+        .await?;
+        inventory.delete_unfinished(destination, &was_obsolete).await;
+
+        manifest.committed_ms = Some(pin.now_ms());
+        let oldest = oldest.unwrap_or(manifest);
+        let keep_ms = u64::try_from(keep.as_millis()).unwrap_or(u64::MAX);
+        let committed = Entry {
+            manifest: Some(manifest),
+            oldest: Some(oldest.run),
+            keep_ms: Some(keep_ms),
+            ..started.next(Event::Committed)
+        };
         ensure!(journal::append(destination, &committed).await?, SUPERSEDED);
 
-        // Keep everything that the source references, because the next run may already rely on it.
-        match inventory.prune(destination, &state, &committed).await {
-            Ok(objects) => summary.pruned_objects = objects,
-            Err(error) => progress(&format!("obsolete objects are left for the next backup: {error:#}")),
+        let pruned = inventory.prune(destination, obsolete.expired(oldest.run).collect(), &committed).await;
+        if let Err(error) = &pruned {
+            progress(&format!("obsolete objects are left for the next backup: {error:#}"));
         }
-        Ok(summary)
+        Ok(Summary {
+            index: state.index(),
+            streams: state.totals().total(),
+            copied_objects: sizes.len() as u64,
+            copied_bytes: sizes.iter().sum(),
+            reused_objects,
+            pruned_objects: pruned.unwrap_or(0),
+            state_ms: manifest.time_ms(),
+            oldest_state_ms: oldest.time_ms(),
+            keep_ms,
+        })
+    }
+
+    fn new_manifest(&self, started: &Entry, state: &State, started_ms: u64) -> Manifest {
+        let mut destination = started.manifest.and_then(|previous| previous.destination);
+        if destination.is_none() && state.version() >= V23 {
+            destination = Some(self.pin.id());
+        }
+        Manifest {
+            run: started.number,
+            index: state.index(),
+            started_ms,
+            taken_ms: None,
+            committed_ms: None,
+            destination,
+        }
+    }
+
+    async fn write_state(&self, run: u64, state: &State, detached: State) -> Result<()> {
+        let path = layout::backup_state(run);
+        let written =
+            archive::parts::write(self.destination, &path, &detached).await.context(CANNOT_WRITE)?;
+        ensure!(!written.is_taken, taken(&path));
+
+        // Both states may be in a temporary file, and the commit lets earlier states expire.
+        for checked in [state.clone(), detached] {
+            self.source.env().blocking(move || checked.verify_rows()).await;
+        }
+        Ok(())
     }
 
     /// Returns the entry that would start this run, once the destination's last run has ended or died.
@@ -184,14 +267,20 @@ impl<P: Pin> Run<'_, P> {
         Ok(state)
     }
 
-    /// Copies all data and returns the state of the backup.
+    /// Copies all data.
     async fn copy(
         &self,
         state: &State,
         wals: &[(PendingWal, &Store)],
         inventory: &Inventory,
-    ) -> Result<(State, Summary)> {
+        mut manifest: Manifest,
+    ) -> Result<Copied> {
         let TailWriter { runs, reasons, mut sizes, .. } = self.copy_tails(state, wals).await?;
+        manifest.taken_ms = Some(self.pin.now_ms());
+        // A trimmed WAL can look like a short one. Data objects need no such check: they cannot vanish unnoticed.
+        // The record comes only now, so that a source that has it also has those WAL records.
+        ensure!(self.renew(manifest.record()).await?, PIN_EXPIRED);
+
         let mut detached = state.clone();
         detached.detach(&runs, self.source.env().now_ms());
         detached.record_close_reasons(&reasons);
@@ -201,15 +290,7 @@ impl<P: Pin> Run<'_, P> {
         let copy = async |object: &Referenced<'_>| self.copy_object(object).await;
         let done = |_, size| sizes.push(size);
         objects::process(self.source, &detached, is_missing, ("copied", self.progress), copy, done).await?;
-        let summary = Summary {
-            index: state.index(),
-            streams: state.totals().total(),
-            copied_objects: sizes.len() as u64,
-            copied_bytes: sizes.iter().sum(),
-            reused_objects: reused as u64,
-            pruned_objects: 0,
-        };
-        Ok((detached, summary))
+        Ok(Copied { detached, manifest, sizes, reused_objects: reused as u64 })
     }
 
     async fn copy_tails(&self, state: &State, wals: &[(PendingWal, &Store)]) -> Result<TailWriter<'_>> {
@@ -218,7 +299,7 @@ impl<P: Pin> Run<'_, P> {
         let mut writer = TailWriter::new(self.source, self.destination);
         for (done, ((wal, store), range)) in wals.iter().zip(ranges).enumerate() {
             (self.progress)(&format!("copying write-ahead log {} of {}", done + 1, wals.len()));
-            let is_stale = async || Ok(!self.is_pinned().await?);
+            let is_stale = async || Ok(!self.renew(None).await?);
             let written = match wal.replay(store, &state.view(), range, is_stale).await? {
                 Ok(tails) => writer.write(tails).await,
                 Err(damage) => Err(anyhow!(
@@ -229,8 +310,6 @@ impl<P: Pin> Run<'_, P> {
                 return Err(self.unless_expired(error).await);
             }
         }
-        // A trimmed WAL can look like a short one. Data objects need no such check: they cannot vanish unnoticed.
-        ensure!(self.is_pinned().await?, PIN_EXPIRED);
         Ok(writer)
     }
 
@@ -258,12 +337,12 @@ impl<P: Pin> Run<'_, P> {
         Ok(())
     }
 
-    /// Whether the pin has existed since it was acquired. Retries through a failover.
-    async fn is_pinned(&self) -> Result<bool> {
+    /// Returns whether the pin has existed since it was acquired. Retries through a failover.
+    async fn renew(&self, record: Option<BackupRun>) -> Result<bool> {
         let clock = &self.source.env().clock;
         let deadline = clock.monotonic() + CONFIRM_TIMEOUT;
         loop {
-            match self.pin.renew().await {
+            match self.pin.renew(record).await {
                 Err(_) if clock.monotonic() < deadline => clock.sleep(RETRY_INTERVAL).await,
                 result => return result.context("cannot renew the backup's pin"),
             }
@@ -272,7 +351,7 @@ impl<P: Pin> Run<'_, P> {
 
     /// Replaces an error that garbage collection after the loss of the pin would explain.
     async fn unless_expired(&self, error: Error) -> Error {
-        match self.is_pinned().await {
+        match self.renew(None).await {
             Ok(true) => error,
             Ok(false) => anyhow!(PIN_EXPIRED),
             Err(unreachable) => unreachable,
@@ -285,40 +364,4 @@ impl<P: Pin> Run<'_, P> {
             self.source.env().clock.sleep(RENEW_INTERVAL).await;
         }
     }
-}
-
-/// How a run would start.
-struct NextStart {
-    entry: Entry,
-    /// The pin of the run that it would fence.
-    unfinished: Option<u64>,
-}
-
-/// Checks that the destination can take a backup of `cluster`.
-async fn next_start(destination: &Store, cluster: u128) -> Result<NextStart> {
-    const REMEDY: &str = "choose an empty directory or prefix";
-    match destination.cluster_id().await? {
-        Some(found) if found == cluster => bail!("it is the cluster's own store; {REMEDY}"),
-        Some(found) => bail!("it holds cluster {found:032x}; {REMEDY}"),
-        None => {}
-    }
-    let cluster = format!("{cluster:032x}");
-    let last = journal::last(destination).await?;
-    let unfinished = last.as_ref().filter(|last| last.event == Event::Started).map(|last| last.nonce);
-    let entry = match last {
-        Some(last) if last.cluster != cluster => {
-            bail!("it holds a backup of another cluster, {}; {REMEDY}", last.cluster)
-        }
-        Some(last) if last.event == Event::Sealed => bail!("a restore has started in it; {REMEDY}"),
-        Some(last) => last.next(Event::Started),
-        None => {
-            let mut listing = destination.listing(layout::all_data(), None);
-            while let Some(page) = listing.next_page().await? {
-                ensure!(page.is_empty(), "it holds data that is not part of a backup; {REMEDY}");
-            }
-            Entry::first(cluster)
-        }
-    };
-    destination.probe().await?;
-    Ok(NextStart { entry, unfinished })
 }

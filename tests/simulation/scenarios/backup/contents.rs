@@ -152,7 +152,7 @@ fn later_backups_copy_only_new_objects_and_prune_obsolete_ones() {
         source.append(1, "/kept", ", extended").await;
         // A stale listing must not reset the journal.
         copy.faults.hide(|path| path.as_ref().starts_with("backup/journal"));
-        assert_eq!(counts(back_up(&source, &copy).await.unwrap()), (1, 1, 1));
+        assert_eq!(counts(back_up_keeping(0, &source, &copy).await), (1, 1, 1));
         assert_eq!((copy.stored("data/").await.len(), copy.stored("backup/states/").await.len()), (2, 1));
 
         // The restored cluster can be backed up in turn, and collects the objects that it inherited.

@@ -17,7 +17,7 @@ fn a_killed_backup_leaves_a_usable_backup() {
             delete(&source, "/a").await;
             create_with(&source, "/a", "new").await;
             source.append(1, "/a", "er").await;
-            let backup = Backup::new(&source, &copy).await;
+            let backup = Backup::new(&source, &copy).await.keeping(0);
             backup.destination_faults.add(op, prefix, Fault::DoneThenHang, 1);
             run_until_fault(backup.run(), &backup.destination_faults).await;
             restore(&mut copy).await;

@@ -4,13 +4,17 @@
 
 mod contents;
 mod endings;
+mod history;
 mod interruptions;
 mod load;
+mod older_sources;
 mod verification;
 
 use crate::harness::{Cluster, Response, Wal, admin_url, run, until};
 use anyhow::{Result, ensure};
 use headwater_harness::{Admin, eventually};
+use headwater_node_env::Env;
+use headwater_node_metadata::BackupRun;
 use headwater_node_restore::backup::{self, Summary};
 use headwater_node_restore::verify::{Report, verify};
 use headwater_node_store::Store;
@@ -68,6 +72,10 @@ async fn run_until_fault<T: std::fmt::Debug>(work: impl Future<Output = T>, faul
 struct Backup {
     admin: Admin,
     pin: u64,
+    /// `--keep`.
+    keep: Option<Duration>,
+    /// Stands for the clock of the cluster.
+    cluster_env: Env,
     source: Store,
     source_faults: Faults,
     destination: Store,
@@ -81,21 +89,32 @@ impl Backup {
             || async { admin.request("POST", "/admin/pins", |request| request).await?.expect(200)?.json() };
         let pin = eventually("a pin", acquire).await.unwrap();
         let pin = u64::from_str_radix(pin["id"].as_str().unwrap(), 16).unwrap();
+        let cluster_env = source.world.env("clock");
         let ((source, source_faults), (destination, destination_faults)) = (open(source), open(destination));
-        Backup { admin, pin, source, source_faults, destination, destination_faults }
+        Backup { admin, pin, keep: None, cluster_env, source, source_faults, destination, destination_faults }
     }
 
-    async fn call(&self, method: &str) -> Result<bool> {
-        let response =
-            self.admin.request(method, &format!("/admin/pins/{:x}", self.pin), |request| request).await?;
+    fn keeping(self, seconds: u64) -> Backup {
+        Backup { keep: Some(Duration::from_secs(seconds)), ..self }
+    }
+
+    async fn call(&self, method: &str, query: &str) -> Result<bool> {
+        let path = format!("/admin/pins/{:x}{query}", self.pin);
+        let response = self.admin.request(method, &path, |request| request).await?;
         ensure!(response.status == 200 || response.status == 404, "{}", response.describe());
         Ok(response.status == 200)
     }
 
     async fn run(&self) -> Result<Summary> {
-        let result =
-            Box::pin(backup::create(&self.source.clone().into(), &self.destination, self, &|_| {})).await;
-        eventually("the release of the pin", || self.call("DELETE")).await?;
+        let result = Box::pin(backup::create(
+            &self.source.clone().into(),
+            &self.destination,
+            self,
+            self.keep,
+            &|_| {},
+        ))
+        .await;
+        eventually("the release of the pin", || self.call("DELETE", "")).await?;
         result
     }
 }
@@ -105,13 +124,23 @@ impl backup::Pin for Backup {
         self.pin
     }
 
-    async fn renew(&self) -> Result<bool> {
-        self.call("POST").await
+    async fn renew(&self, run: Option<BackupRun>) -> Result<bool> {
+        let query = run.map(|run| format!("?destination={}&run={}", run.destination, run.number));
+        self.call("POST", &query.unwrap_or_default()).await
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.cluster_env.now_ms()
     }
 }
 
 async fn back_up(source: &Cluster, destination: &Cluster) -> Result<Summary> {
     Backup::new(source, destination).await.run().await
+}
+
+/// A run with `--keep` in seconds.
+async fn back_up_keeping(seconds: u64, source: &Cluster, destination: &Cluster) -> Summary {
+    Backup::new(source, destination).await.keeping(seconds).run().await.unwrap()
 }
 
 async fn check(cluster: &Cluster) -> Result<Report> {

@@ -86,6 +86,53 @@ fn damage_in_a_shared_object_affects_only_the_streams_that_read_it() {
 }
 
 #[test]
+fn damage_that_only_earlier_states_have_is_found() {
+    on_wal(Wal::Objects, async |source, copy| {
+        let padding = ".".repeat(70_000);
+        for path in ["/a", "/b"] {
+            source.create(1, path).await;
+        }
+        source.append(1, "/a", &format!("{padding}needle{padding}")).await;
+        source.append(1, "/b", &padding).await;
+        sleep(COMMIT).await;
+        back_up(&source, &copy).await.unwrap();
+        delete(&source, "/a").await;
+        for _ in 0..2 {
+            back_up(&source, &copy).await.unwrap();
+        }
+
+        let object = corrupt(&copy, "data/", "needle").await;
+        let snapshot = headwater_node_store::layout::backup_state(2).to_string();
+        remove(&copy, &snapshot).await;
+        assert_damage(&copy, &[&snapshot, &object], &["/a"]).await;
+        let states = check(&copy).await.unwrap().states;
+        let states = Vec::from_iter(states.iter().map(|state| (state.streams, state.is_intact)));
+        assert_eq!(states, [(Some(2), false), (None, false), (Some(1), true)]);
+    });
+}
+
+#[test]
+fn states_that_expire_during_a_verification_are_not_damage() {
+    on_wal(Wal::Objects, async |source, copy| {
+        create_with(&source, "/a", "x").await;
+        for _ in 0..2 {
+            back_up(&source, &copy).await.unwrap();
+        }
+        let (store, faults) = open(&copy);
+        let stores = store.into();
+        let gate = hold(&faults, Op::Get, "data/");
+        let mut stopped = Box::pin(verify(&stores, &|_| {}));
+        run_until_fault(&mut stopped, &faults).await;
+
+        delete(&source, "/a").await;
+        assert_eq!(back_up_keeping(0, &source, &copy).await.pruned_objects, 1);
+        gate.open();
+        let report = stopped.await.unwrap();
+        assert!(report.is_intact() && report.states.len() == 1, "{report:?}");
+    });
+}
+
+#[test]
 fn a_damaged_wal_names_its_streams_before_and_after_recovery() {
     for (wal, prefix) in [(Wal::Objects, "wal/"), (Wal::Files, "/")] {
         on_wal(wal, async |mut source, copy| {
@@ -143,8 +190,8 @@ fn damaged_or_newer_metadata_is_an_error_that_names_the_object() {
         assert_fails(check(&copy).await, &format!("{state} is missing"));
 
         let entry = headwater_node_store::layout::backup_entry(2);
-        copy.objects.put(&entry, r#"{"version":2}"#.into()).await.unwrap();
-        assert_fails(check(&copy).await, &format!("{entry} has unsupported format version 2"));
+        copy.objects.put(&entry, r#"{"version":3}"#.into()).await.unwrap();
+        assert_fails(check(&copy).await, &format!("{entry} has unsupported format version 3"));
     });
 }
 

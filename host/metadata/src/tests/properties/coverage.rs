@@ -31,7 +31,7 @@ kinds! {
     Subscribe(Subscribe: Create Delete Link Unlink Wake Delivered Failed Claim Ack AddKey Change)
     Access(AccessCommand: CreateToken RevokeToken AddUrlKey)
     Erasure(ErasureCommand: Check Finish SetDeadline)
-    Pin(PinCommand: Acquire Renew Release Expire)
+    Pin(PinCommand: Acquire Renew Release Expire Record)
 }
 
 /// Releasing a stream completes its transfer, so this command is always redundant or rejected.

@@ -140,6 +140,9 @@ pub(super) fn with_closing(command: Command, x: u8, y: u8) -> Command {
 
 fn pin(state: &State, x: u8, y: u8) -> PinCommand {
     match (state.pins().next(), x % 4) {
+        (Some(pin), 1) if y % 2 == 0 => {
+            PinCommand::Record(pin.id, BackupRun { destination: (y % 10).into(), number: x.into() })
+        }
         (Some(pin), 1) => PinCommand::Renew(pin.id),
         (Some(pin), 2) => PinCommand::Release(pin.id),
         (Some(pin), 3) => PinCommand::Expire(Pin { renewed: pin.renewed + u64::from(y % 8 == 0), ..pin }),
