@@ -3,29 +3,34 @@
 //! Other unknown names are allowed, because platforms and users' own scripts set variables with our prefix too.
 
 use anyhow::{Result, ensure};
-use clap::Command;
+use clap::{Arg, Command};
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 
 const PREFIX: &str = "HEADWATER_";
-/// The variables that have no flag.
-const WITHOUT_FLAG: [&str; 10] = [
+const LOG: &str = "HEADWATER_LOG";
+/// The secrets that have no flag. A command reads one if it reads the same name with `_FILE`.
+const SECRETS: [&str; 6] = [
     "HEADWATER_ADMIN_READ_TOKEN",
     "HEADWATER_ADMIN_TOKEN",
     "HEADWATER_APP_TOKEN",
     "HEADWATER_CLUSTER_SECRET",
-    "HEADWATER_FROM_TOKEN",
-    "HEADWATER_LOG",
     "HEADWATER_SECONDARY_APP_TOKEN",
     "HEADWATER_SECONDARY_SECRET",
-    "HEADWATER_TOKEN",
-    "HEADWATER_TO_TOKEN",
+];
+/// The tokens for streams, each with the flags of the commands that read it.
+const STREAM_TOKENS: [(&str, &[&str]); 3] = [
+    ("HEADWATER_TOKEN", &["url", "token-file"]),
+    ("HEADWATER_FROM_TOKEN", &["from-token-file"]),
+    ("HEADWATER_TO_TOKEN", &["to-token-file"]),
 ];
 /// Endings that only describe the value of a setting, as in `HEADWATER_DATA_DIR`.
 const DESCRIPTIONS: [&str; 9] =
     ["_ADDR", "_ADDRESS", "_DIR", "_ENABLED", "_FILE", "_MODE", "_PATH", "_REQUIRED", "_URL"];
 /// From this length after the prefix, a name with two typos is still recognizable.
 const LONG_NAME: usize = 8;
+/// Up to this length, a word with two typos is another word.
+const SHORT_WORD: usize = 4;
 
 /// Checks the environment of this process for the command in `arguments`.
 pub(crate) fn check(cli: &Command, arguments: &[OsString]) -> Result<()> {
@@ -39,14 +44,15 @@ pub(crate) fn check(cli: &Command, arguments: &[OsString]) -> Result<()> {
 }
 
 fn find_mistakes(cli: &Command, command: &Command, given: &BTreeSet<String>) -> Vec<String> {
-    let mut known = flag_variables(cli);
-    known.extend(WITHOUT_FLAG);
+    let known = read_variables(&all_flags(cli));
 
-    let mut flags = flag_variables(command);
+    let mut flags = all_flags(command);
     // The nodes of `dev` inherit its environment.
     if command.get_name() == "dev" {
-        flags.extend(cli.find_subcommand("serve").into_iter().flat_map(flag_variables));
+        flags.extend(cli.find_subcommand("serve").into_iter().flat_map(all_flags));
     }
+    let of_flags = flag_variables(&flags);
+    let read = read_variables(&flags);
 
     let mut mistakes = Vec::new();
     for name in given {
@@ -55,18 +61,43 @@ fn find_mistakes(cli: &Command, command: &Command, given: &BTreeSet<String>) -> 
         }
 
         let upper = name.to_ascii_uppercase();
-        let described = without_description(&upper).filter(|it| flags.contains(it) && !given.contains(*it));
-        if let Some(meant) = closest(&upper, flags.iter().copied().chain(WITHOUT_FLAG)).or(described) {
+        let described =
+            without_description(&upper).filter(|meant| of_flags.contains(meant) && !given.contains(*meant));
+        if let Some(meant) = closest(&upper, read.iter().copied()).or(described) {
             mistakes.push(format!("unknown variable {name}; did you mean {meant}? Rename or remove it"));
         }
     }
     mistakes
 }
 
-/// The variables of a command's flags, and of those of its subcommands.
-fn flag_variables(command: &Command) -> BTreeSet<&str> {
-    let own = command.get_arguments().filter_map(|flag| flag.get_env().and_then(OsStr::to_str));
-    own.chain(command.get_subcommands().flat_map(flag_variables)).collect()
+/// The flags of a command and of its subcommands.
+fn all_flags(command: &Command) -> Vec<&Arg> {
+    command.get_arguments().chain(command.get_subcommands().flat_map(all_flags)).collect()
+}
+
+fn flag_variables<'a>(flags: &[&'a Arg]) -> BTreeSet<&'a str> {
+    flags.iter().filter_map(|flag| flag.get_env().and_then(OsStr::to_str)).collect()
+}
+
+/// The variables that a command with these flags reads.
+fn read_variables<'a>(flags: &[&'a Arg]) -> BTreeSet<&'a str> {
+    let has_flag = |long: &&str| flags.iter().any(|flag| flag.get_long() == Some(*long));
+    let mut variables = flag_variables(flags);
+
+    for secret in SECRETS {
+        if variables.contains(format!("{secret}_FILE").as_str()) {
+            variables.insert(secret);
+        }
+    }
+    for (token, required) in STREAM_TOKENS {
+        if required.iter().all(has_flag) {
+            variables.insert(token);
+        }
+    }
+    if has_flag(&"log-format") {
+        variables.insert(LOG);
+    }
+    variables
 }
 
 /// Kubernetes sets `NAME_PORT`, `NAME_PORT_…` and `NAME_SERVICE_…` for each Service of the namespace.
@@ -88,9 +119,29 @@ fn closest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<
         }
 
         let typos = strsim::osa_distance(name, candidate);
-        (typos <= allowed).then_some((typos, candidate))
+        if typos > allowed || has_other_word(name, candidate) {
+            return None;
+        }
+        Some((typos, candidate))
     });
     close.min().map(|(_, candidate)| candidate)
+}
+
+/// Whether `name` adds a word, or has another in place of a short one, like `PROD` for `FROM`. People name their tokens
+/// freely, so before `TOKEN` one new letter is enough, as in `API` for `APP`.
+fn has_other_word(name: &str, candidate: &str) -> bool {
+    if name.split('_').count() != candidate.split('_').count() {
+        let added_word = name.strip_prefix(candidate).and_then(|rest| rest.strip_prefix('_'));
+        return added_word.is_some_and(|word| !word.is_empty());
+    }
+
+    let mut words = name.split('_').zip(candidate.split('_'));
+    words.any(|(given, meant)| {
+        let names_token = candidate.contains(&format!("_{meant}_TOKEN"));
+        let has_new_letter = given.chars().any(|letter| !meant.contains(letter));
+        let is_other = strsim::osa_distance(given, meant) > 1 || (names_token && has_new_letter);
+        meant.len() <= SHORT_WORD && is_other
+    })
 }
 
 #[cfg(test)]
@@ -122,6 +173,18 @@ mod tests {
             ("restore", "HEADWATER_WAL_STOR", "WAL_STORE"),
             ("delete", "HEADWATER_ULR", "URL"),
             ("policy", "HEADWATER_ADMIN_URI", "ADMIN_URL"),
+            ("serve", "HEADWATER_AP_TOKEN", "APP_TOKEN"),
+            ("serve", "HEADWATER_APP_TOEKN", "APP_TOKEN"),
+            ("serve", "HEADWATER_ADMIN_RAED_TOKEN", "ADMIN_READ_TOKEN"),
+            ("serve", "HEADWATER_SECONDARY_SECRT", "SECONDARY_SECRET"),
+            ("serve", "HEADWATER_SECONDRY_APP_TOKEN", "SECONDARY_APP_TOKEN"),
+            ("dev", "HEADWATER_LGO", "LOG"),
+            ("restore", "HEADWATER_CLUSTER_SECERT", "CLUSTER_SECRET"),
+            ("backup", "HEADWATER_ADMN_TOKEN", "ADMIN_TOKEN"),
+            ("run", "HEADWATER_TOKN", "TOKEN"),
+            ("ls", "HEADWATER_TOKN", "TOKEN"),
+            ("copy", "HEADWATER_FORM_TOKEN", "FROM_TOKEN"),
+            ("copy", "HEADWATER_TO_TOKN", "TO_TOKEN"),
         ] {
             let expected =
                 format!("unknown variable {name}; did you mean {PREFIX}{meant}? Rename or remove it");
@@ -145,12 +208,25 @@ mod tests {
     fn the_variables_of_other_programs_are_allowed() {
         let endings = "URL TOKEN TO_TOKEN ADMIN_URL CA_FILE JSON NODES DIR BINARY HELM_RELEASE WAL_AWS_REGION \
                        WAL_PGHOST BACKUP_AWS_ENDPOINT TEST_LONG TEST_COMPILED FAULTS SEED SEEDS SLOW RATE ROUNDS \
-                       TRACE_DIR VERSION IMAGE TAG HOME HOST URL_STAGING STORE_PASSWORD DATA DATA_DIR";
+                       TRACE_DIR VERSION IMAGE TAG HOME HOST URL_STAGING STORE_PASSWORD DATA DATA_DIR \
+                       PROD_TOKEN API_TOKEN CI_TOKEN RO_TOKEN OPS_TOKEN API_TOKEN_FILE ADMIN_TOKEN_2 \
+                       ADMIN_UI MAX_SIZE";
         let names: Vec<String> =
             endings.split_whitespace().map(|ending| format!("{PREFIX}{ending}")).collect();
         for command in crate::Cli::command().get_subcommands() {
             assert_eq!(mistakes(command.get_name(), &names.join(" ")), [""; 0], "{}", command.get_name());
         }
-        assert_eq!(mistakes("read", "HEADWATER_NODE HEADWATER_LABELS"), [""; 0]);
+    }
+
+    #[test]
+    fn a_near_miss_of_what_the_command_does_not_read_is_allowed() {
+        for (command, names) in [
+            ("read", "HEADWATER_NODE HEADWATER_LABELS HEADWATER_ADMIN_TOKENS HEADWATER_LOGS"),
+            ("serve", "HEADWATER_TOKENS HEADWATER_FORM_TOKEN"),
+            ("probe", "HEADWATER_TOKEN2 HEADWATER_APP_TOKEN2"),
+            ("backup", "HEADWATER_TOKEN2 HEADWATER_CLUSTER_SECRET2"),
+        ] {
+            assert_eq!(mistakes(command, names), [""; 0], "{command}");
+        }
     }
 }

@@ -37,7 +37,7 @@ pub use invariant::AbortOnPanic;
 pub use log_limit::{LogBudget, LogLimit};
 pub use outage::Outage;
 pub use page_cache::limit_disk_reads;
-pub use real::{RealDisk, open_files};
+pub use real::{RealDisk, make_new_files_private, open_files};
 
 use std::future::Future;
 use std::io;

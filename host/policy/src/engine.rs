@@ -6,6 +6,7 @@
 
 use crate::code;
 use crate::counters::Cause;
+use crate::features;
 use crate::fuel::Allowance;
 use headwater_node_metadata::Digest;
 use rustix::io::Errno;
@@ -116,6 +117,7 @@ fn common(limits: Limits) -> Result<Config, EngineError> {
     let mut config = Config::new();
     // An explicit target disables CPU feature detection.
     config.target(&baseline()).map_err(|error| EngineError(format!("{error:#}")))?;
+    features::restrict(&mut config);
     config
         .consume_fuel(true)
         .operator_cost(costs())
@@ -125,11 +127,7 @@ fn common(limits: Limits) -> Result<Config, EngineError> {
         // Initial memory is stored as one image including its gaps, unless it is mostly gaps.
         .memory_guaranteed_dense_image_size(64 << 10)
         .cranelift_nan_canonicalization(true)
-        .wasm_relaxed_simd(false)
         .relaxed_simd_deterministic(true)
-        .wasm_memory64(false)
-        // Adapters that copy between the modules of a component access both memories.
-        .wasm_multi_memory(true)
         .wasm_backtrace_max_frames(None);
     Ok(config)
 }

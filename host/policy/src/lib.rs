@@ -35,6 +35,7 @@ mod decisions;
 mod engine;
 mod failures;
 mod fault;
+mod features;
 mod fuel;
 mod history;
 mod metering;

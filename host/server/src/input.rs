@@ -1,18 +1,45 @@
 //! Normalizes the text files, switches and store locations that users supply.
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Error, Result, anyhow, ensure};
 use encoding_rs::UTF_8;
 use headwater_node_env::Env;
 use headwater_node_metadata::decision::{Config, MAX_CONFIG};
-use headwater_node_policy::shipped;
+use headwater_node_policy::{CheckError, MAX_COMPONENT_BYTES, shipped};
 use headwater_node_store::{Store, redact};
 use std::path::{Component, Path};
 use url::Url;
 
-/// Reads a text file, without its byte order mark.
+/// The limit of a file that people write.
+const MAX_TEXT_BYTES: usize = 16 << 20;
+/// The limit of a file that a program writes, such as a list of names or a recording of traffic.
+pub const MAX_LIST_BYTES: usize = 256 << 20;
+
+/// Reads a text file of an ordinary size, without its byte order mark.
 pub fn read_text(env: &Env, file: &Path) -> Result<String> {
-    let bytes = env.disk.read(file).with_context(|| format!("cannot read {}", file.display()))?;
+    read_text_up_to(env, file, MAX_TEXT_BYTES)
+}
+
+/// Like [`read_text`]. Fails as soon as the file, which may be an endless pipe, exceeds `limit` bytes.
+pub fn read_text_up_to(env: &Env, file: &Path, limit: usize) -> Result<String> {
+    let bytes = read_up_to(env, file, limit)?.ok_or_else(|| too_large(file, limit))?;
     decode(file, &bytes)
+}
+
+fn read_up_to(env: &Env, file: &Path, limit: usize) -> Result<Option<Vec<u8>>> {
+    env.disk.read_up_to(file, limit).with_context(|| format!("cannot read {}", file.display()))
+}
+
+fn too_large(file: &Path, limit: usize) -> Error {
+    anyhow!("cannot read {}: the file is too large, the limit is {limit} bytes", file.display())
+}
+
+/// The error for a policy's file that exceeds [`MAX_COMPONENT_BYTES`].
+pub fn policy_too_large(file: &Path) -> Error {
+    let error = too_large(file, MAX_COMPONENT_BYTES);
+    if file.extension().is_some_and(|extension| extension == "wasm") {
+        return anyhow!("{error}. {}", CheckError::SIZE_REMEDY);
+    }
+    error
 }
 
 /// Decodes UTF-8, or the encoding that a byte order mark names. Windows PowerShell writes UTF-16.
@@ -28,12 +55,14 @@ pub fn read_component(env: &Env, file: &Path) -> Result<Vec<u8>> {
         return Ok(headwater_node_policy::builtin().1.to_vec());
     }
     let Some(name) = file.to_str().and_then(|path| path.strip_prefix("builtin:")) else {
-        return env.disk.read(file).with_context(|| {
-            match file.to_str().filter(|it| shipped::get(it).is_some()) {
-                Some(name) => format!("cannot read {name} (the shipped policy is builtin:{name})"),
-                None => format!("cannot read {}", file.display()),
-            }
-        });
+        let component =
+            env.disk.read_up_to(file, MAX_COMPONENT_BYTES).with_context(|| match file.to_str() {
+                Some(name) if shipped::get(name).is_some() => {
+                    format!("cannot read {name} (the shipped policy is builtin:{name})")
+                }
+                _ => format!("cannot read {}", file.display()),
+            })?;
+        return component.ok_or_else(|| policy_too_large(file));
     };
     shipped::get(name).map(<[u8]>::to_vec).with_context(|| {
         format!(
@@ -46,13 +75,11 @@ pub fn read_component(env: &Env, file: &Path) -> Result<Vec<u8>> {
 /// Reads a configuration. Without a file it is empty.
 pub fn read_config(env: &Env, file: Option<&Path>) -> Result<Config> {
     let Some(file) = file else { return Ok(Config::default()) };
-    let text = read_text(env, file)?;
-    ensure!(
-        text.len() <= MAX_CONFIG,
-        "configuration {} has {} bytes, but the limit is {MAX_CONFIG}",
-        file.display(),
-        text.len()
-    );
+
+    // The limit applies to the text, which takes up to twice the bytes in UTF-16, and a byte order mark.
+    let bytes = read_up_to(env, file, 2 * MAX_CONFIG + 2)?.ok_or_else(|| too_large(file, MAX_CONFIG))?;
+    let text = decode(file, &bytes)?;
+    ensure!(text.len() <= MAX_CONFIG, too_large(file, MAX_CONFIG));
     Ok(Config::new(&text))
 }
 

@@ -51,6 +51,36 @@ fn dev_reports_free_ports_and_cleans_up_when_stdin_closes() {
 }
 
 #[test]
+fn dev_runs_beside_a_kubernetes_service_named_headwater() {
+    run(async {
+        let parent = tempfile::tempdir()?;
+        let mut command = Command::new(env!("CARGO_BIN_EXE_headwater"));
+        // It has no --port, so it must stop before it listens on the default one.
+        command.args(["dev", "--temporary", "--dir"]).arg(parent.path());
+        let variables = [
+            ("HEADWATER_PORT", "tcp://10.96.0.7:4437"),
+            ("HEADWATER_PORT_4437_TCP", "tcp://10.96.0.7:4437"),
+            ("HEADWATER_PORT_4437_TCP_ADDR", "10.96.0.7"),
+            ("HEADWATER_SERVICE_HOST", "10.96.0.7"),
+            ("HEADWATER_SERVICE_PORT", "4437"),
+        ];
+        let output = command.envs(variables).output().await?;
+        ensure!(output.status.code() == Some(1), "{output:?}");
+        ensure!(String::from_utf8(output.stderr)?.contains("exists"));
+
+        let output = command.env("HEADWATER_PORT", "44e7").output().await?;
+        ensure!(String::from_utf8(output.stderr)?.contains("cannot use the variable HEADWATER_PORT"));
+
+        let mut child = dev(&parent.path().join("data"), "1").envs(variables).spawn()?;
+        let mut lines = BufReader::new(child.stdout.take().context("no stdout")?).lines();
+        timeout(WAIT_TIMEOUT, lines.next_line()).await??.context("dev printed nothing")?;
+        drop(child.stdin.take());
+        ensure!(timeout(WAIT_TIMEOUT, child.wait()).await??.success());
+        Ok(())
+    });
+}
+
+#[test]
 fn dev_cleans_up_when_nobody_reads_its_output() {
     run(async {
         let parent = tempfile::tempdir()?;

@@ -5,7 +5,7 @@ use headwater_harness::node::Ended;
 use headwater_harness::tls::{Authority, Identity};
 use headwater_harness::wait::WAIT_TIMEOUT;
 use headwater_harness::{Client, Node, Receiver, cluster, eventually, placed_stream, reads_everywhere, run};
-use rcgen::{ExtendedKeyUsagePurpose, date_time_ymd};
+use rcgen::{CustomExtension, DnType, ExtendedKeyUsagePurpose, date_time_ymd};
 use serde_json::json;
 
 const LOOPBACK: &[&str] = &["127.0.0.1"];
@@ -124,6 +124,37 @@ fn a_certificate_is_reloaded_unless_it_is_unusable() {
         let client = Client::trusting(&other.pem(), false)?;
         eventually("the other CA", || async { client.head(node.url("/old")).send().await?.expect(200) })
             .await?;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_certificate_with_unusual_fields_is_served() {
+    const LONG_IDENTIFIER: [u64; 3] = [2, 25, u64::MAX];
+    run(async {
+        let cluster = cluster!().nodes(1).tls().prepare().await?;
+        let (node, authority) = (cluster.node(1), cluster.authority()?);
+        let identity = authority.issue_with(LOOPBACK, |params| {
+            params.custom_extensions.push(CustomExtension::from_oid_content(&LONG_IDENTIFIER, vec![5, 0]));
+            params.distinguished_name.push(DnType::CustomDnType(LONG_IDENTIFIER.to_vec()), "unit");
+            params.not_after = date_time_ymd(2050, 1, 1);
+        })?;
+        node.settings().set_tls(&identity)?;
+        node.settings().set_peer_tls(&identity, &authority.pem())?;
+        node.start().await?;
+
+        Client::trusting(&authority.pem(), false)?.create(node.url("/s")).await?;
+        expect_metric(node, "expiry_timestamp_seconds", "client", 2_524_608_000).await?;
+        expect_metric(node, "expiry_timestamp_seconds", "peer", 2_524_608_000).await?;
+
+        // The test's client rejects such a date, unlike OpenSSL, so only the reload shows that it is served.
+        let ancient =
+            authority.issue_with(LOOPBACK, |params| params.not_before = date_time_ymd(1950, 1, 1))?;
+        node.settings().set_tls(&ancient)?;
+        eventually("the reload", || async {
+            node.log().find("reloaded a TLS certificate").context("not logged")
+        })
+        .await?;
         Ok(())
     });
 }

@@ -110,3 +110,34 @@ fn a_path_may_follow_survive() {
         Ok(())
     });
 }
+
+#[test]
+fn oversized_and_endless_input_is_refused() {
+    run(async {
+        let dir = directory(REQUIRE)?;
+        let dir = dir.path();
+        for name in ["huge.wasm", "huge.toml"] {
+            fs::File::create(dir.join(name))?.set_len(1 << 40)?;
+        }
+        fs::write(dir.join("many.toml"), SCENARIO.replace("expect", "count = 1_000_000_000_000, expect"))?;
+
+        for (line, cause) in [
+            ("policy check huge.wasm", "the limit is 8388608 bytes. componentize-py"),
+            ("policy check huge.toml", "huge.toml: the file is too large"),
+            ("policy check /dev/zero", "the limit is 8388608 bytes"),
+            ("policy check builtin:rules --config /dev/zero", "the limit is 65536 bytes"),
+            ("policy build /dev/zero", "the limit is 8388608 bytes"),
+            ("apply /dev/zero", "the limit is 16777216 bytes"),
+            ("apply huge.toml", "the limit is 16777216 bytes"),
+            ("policy test rules.toml /dev/zero", "the limit is 16777216 bytes"),
+            ("policy test rules.toml many.toml", "at most 100000"),
+            ("policy simulate builtin --nodes-from /dev/zero", "the limit is 16777216 bytes"),
+            ("policy simulate builtin --replay huge.toml", "the limit is 268435456 bytes"),
+            ("policy simulate builtin --traffic huge.toml", "the limit is 268435456 bytes"),
+            ("policy simulate builtin --streams 1000001", "at most 1000000 streams"),
+        ] {
+            expect(dir, line, 1, &[cause]).await?;
+        }
+        Ok(())
+    });
+}

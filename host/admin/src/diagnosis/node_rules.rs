@@ -130,6 +130,17 @@ fn store(store: &StoreCondition) -> Vec<Finding> {
         warning("store_warning", format!("PostgreSQL: {}", store.warnings.join("; ")), remedy)
     });
 
+    let shared = store.sharing.as_ref().map(|sharing| {
+        let table = &sharing.table;
+        let roles = sharing.roles.join(", ");
+        let message = format!("the table {table} is shared with {roles}, who can bypass tokens");
+        let remedy = format!(
+            "make each role that runs a node or a backup a member of the table's owner, and then run \
+             `REVOKE ALL ON {table} FROM {roles} CASCADE` as the owner"
+        );
+        warning("store_shared", message, remedy)
+    });
+
     let credentials = store.credentials.as_ref().map(|cause| {
         let remedy = "check the source of the credentials; the node uses its previous ones until they expire";
         warning(
@@ -155,7 +166,10 @@ fn store(store: &StoreCondition) -> Vec<Finding> {
         error("store_archived", cause.clone(), remedy)
     });
 
-    [failing, full, archived, slow, throttled, warned, credentials, versions].into_iter().flatten().collect()
+    [failing, full, archived, slow, throttled, warned, shared, credentials, versions]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 fn wal_store(url: &str, condition: &StoreCondition) -> Vec<Finding> {

@@ -10,7 +10,7 @@ use headwater_client::{Client, ErrorKind};
 use headwater_node_env::Env;
 use headwater_node_metadata::{canonical_name, has_dot_segment};
 use headwater_node_server::config::ConfigError;
-use headwater_node_server::input::read_text;
+use headwater_node_server::input::{MAX_LIST_BYTES, read_text_up_to};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A listing escapes these characters, but a URL parser such as that of `fetch` may leave them as they are.
@@ -32,7 +32,7 @@ impl Selection {
         check(args).map_err(|cause| ConfigError(format!("cannot copy: {cause}")))?;
         let mut from = args.from.path.clone();
         let given = if let Some(file) = &args.names {
-            let names = parse_names(&read_text(env, file)?, &from);
+            let names = parse_names(&read_text_up_to(env, file, MAX_LIST_BYTES)?, &from);
             Some(names.with_context(|| format!("cannot use {}", file.display()))?)
         } else if args.from.is_prefix() {
             from = canonical_name(&args.from.path).into_owned();

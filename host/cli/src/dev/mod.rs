@@ -12,7 +12,7 @@ use crate::local_cluster::LocalCluster;
 use crate::output::out;
 use crate::shutdown::{stdin_closed, stop_signal};
 use anyhow::{Context, bail};
-use clap::Args;
+use clap::{Arg, Args, Command};
 use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
@@ -27,6 +27,7 @@ use std::process::ExitStatus;
 
 /// Matches the default URL of the other commands.
 const DEFAULT_PORT: u16 = 4437;
+const PORT_VARIABLE: &str = "HEADWATER_PORT";
 const DEMO_FAILED: &str =
     "cannot start the demo, which needs a cluster without tokens that accepts its streams";
 
@@ -43,7 +44,7 @@ pub(crate) struct DevArgs {
     dir: PathBuf,
     /// Client port of the first node. Its admin port is PORT+100 and its peer port PORT+200. Each further
     /// node adds 1. With 0, the system chooses free ports.
-    #[arg(long, env = "HEADWATER_PORT", value_name = "PORT", default_value_t = DEFAULT_PORT)]
+    #[arg(long, env = PORT_VARIABLE, value_name = "PORT", default_value_t = DEFAULT_PORT)]
     port: u16,
     /// Slots of each node, in order; the last value applies to the remaining nodes. Used only on first start;
     /// change them later with `headwater slots`.
@@ -77,6 +78,17 @@ pub(crate) struct DevArgs {
     /// Extra `serve` flags for every node, for example `-- --long-poll 10s`.
     #[arg(last = true, value_name = "FLAGS")]
     serve: Vec<String>,
+}
+
+/// Keeps `--port` from its variable if that is a URL, such as the `tcp://10.96.0.7:4437` that Kubernetes sets for a
+/// Service named `headwater`.
+pub(crate) fn ignore_service_link(cli: Command) -> Command {
+    if !std::env::var(PORT_VARIABLE).is_ok_and(|value| value.contains("://")) {
+        return cli;
+    }
+
+    let unlink = |flag: Arg| if flag.get_id() == "port" { flag.env(None) } else { flag };
+    cli.mut_subcommand("dev", |dev| dev.mut_args(unlink))
 }
 
 /// Runs the cluster until Ctrl-C, or until every node has exited.

@@ -11,6 +11,7 @@ use headwater_guest_build::{JavaScriptPolicy, Toolchain, build_outside, check_no
 use headwater_node_admin_api::Exit;
 use headwater_node_env::Env;
 use headwater_node_policy::{CheckError, FuelBudget, MAX_COMPONENT_BYTES};
+use headwater_node_server::input::policy_too_large;
 use headwater_node_server::policy_source::{COMPONENT_HEADER, Source};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -73,8 +74,8 @@ struct Built {
 fn build(args: &BuildArgs, env: &Env) -> anyhow::Result<(Vec<u8>, PathBuf)> {
     let built = if let Some(policy) = JavaScriptPolicy::find(&args.source)? {
         build_javascript(policy, env.disk.list(&args.source).is_ok())?
-    } else if let Ok(bytes) = env.disk.read(&args.source) {
-        build_wasm(&args.source, bytes)?
+    } else if let Ok(bytes) = env.disk.read_up_to(&args.source, MAX_COMPONENT_BYTES) {
+        build_wasm(&args.source, bytes.ok_or_else(|| policy_too_large(&args.source))?)?
     } else {
         build_crate(&args.source, env)?
     };

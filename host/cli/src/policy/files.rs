@@ -5,6 +5,7 @@ use anyhow::Context;
 use headwater_node_env::Env;
 use headwater_node_policy::scenario::Suite;
 use headwater_node_policy::{CompilationCache, Console, Loaded, Trial, rules};
+use headwater_node_server::input::{MAX_LIST_BYTES, read_text_up_to};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -51,6 +52,11 @@ pub(crate) fn check_rules(source: &Source, policy: &Loaded) -> anyhow::Result<()
     let file = source.config_file.as_ref().unwrap_or(&source.path);
     rules::check(&configure(source, policy)?, config)
         .with_context(|| format!("invalid rules in {}", file.display()))
+}
+
+/// Reads what a command has printed about a cluster.
+pub(crate) fn read_recording(env: &Env, file: &Path) -> anyhow::Result<String> {
+    read_text_up_to(env, file, MAX_LIST_BYTES)
 }
 
 pub(crate) fn read_scenario(env: &Env, file: &Path) -> anyhow::Result<Suite> {

@@ -7,7 +7,6 @@ use crate::paths;
 use headwater_node_admin_api::policies::{
     ActivePolicy, PushQuery, PushedPolicy, RemovedPolicy, RollbackRequest,
 };
-use headwater_node_policy::{CheckError, MAX_COMPONENT_BYTES};
 use http::Method;
 use serde_json::Value;
 
@@ -18,9 +17,6 @@ pub(crate) async fn push(
     trusted: bool,
     as_json: bool,
 ) -> anyhow::Result<()> {
-    // A node or a proxy may close the connection of such an upload without a response.
-    anyhow::ensure!(component.len() <= MAX_COMPONENT_BYTES, CheckError::TooLarge(component.len()));
-
     let body = upload(client, component, name, PushQuery { trusted, temporary: false }, as_json).await?;
     let PushedPolicy { digest, version, .. } = decode(&body)?;
     let message = format!(

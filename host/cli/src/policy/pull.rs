@@ -110,8 +110,8 @@ fn deploy_command(saved: &Saved<'_>, list: &PolicyList) -> String {
 /// Writes none of the files if one exists with other contents.
 fn save(env: &Env, files: &[(&str, &[u8])]) -> Result<()> {
     for (file, contents) in files {
-        match env.disk.read(Path::new(file)) {
-            Ok(existing) if existing == *contents => {}
+        match env.disk.read_up_to(Path::new(file), contents.len()) {
+            Ok(Some(existing)) if existing == *contents => {}
             Ok(_) => bail!(
                 "cannot save the policy: {file} exists with other contents; move it, or use another directory"
             ),

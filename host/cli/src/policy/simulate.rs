@@ -1,7 +1,7 @@
 //! `headwater policy simulate`: simulates placement as nodes join, leave, drain or change slots, step by step
 //! or over time.
 
-use super::files::{Source, configure, load, read_scenario, read_text};
+use super::files::{Source, configure, load, read_recording, read_scenario};
 use super::timeline::{TimelineArgs, split_time};
 use super::{build, report, timeline_report};
 use crate::output::{out, print_json};
@@ -17,6 +17,8 @@ use headwater_node_rehearsal::simulate::{
 use headwater_node_rehearsal::timeline;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
+
+const MAX_STREAMS: u64 = 1_000_000;
 
 /// Arguments of `headwater policy simulate`.
 #[derive(Args, Clone, Debug)]
@@ -159,7 +161,7 @@ fn step_by_step(
     let mut runs = Vec::new();
     let mut groups = Vec::new();
     if let Some(file) = &args.replay {
-        let history: History = serde_json::from_str(&read_text(env, file)?)
+        let history: History = serde_json::from_str(&read_recording(env, file)?)
             .with_context(|| format!("invalid placement history {}", file.display()))?;
         setup.streams = history.placements.len() as u64;
         for (policy, _) in policies {
@@ -199,6 +201,8 @@ fn named_groups(policy: &Trial, setup: &Setup, run: &Simulated) -> anyhow::Resul
 }
 
 fn setup(args: &SimulateArgs, env: &Env) -> anyhow::Result<Setup> {
+    ensure!(args.streams <= MAX_STREAMS, "a simulation has at most {MAX_STREAMS} streams");
+
     let nodes = match &args.nodes_from {
         Some(file) => read_nodes(env, file)?,
         None => parse_nodes(&args.nodes)?,

@@ -1,6 +1,6 @@
 //! The flags of `headwater policy simulate` over time, and the script that they describe.
 
-use super::files::read_text;
+use super::files::read_recording;
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use headwater_node_admin_api::top::Top;
@@ -80,7 +80,7 @@ impl TimelineArgs {
         overrides_nodes: bool,
         events: &[String],
     ) -> anyhow::Result<Script> {
-        ensure!(setup.streams <= MAX_STREAMS, "a simulation over time has at most {MAX_STREAMS} streams");
+        check_streams(setup.streams)?;
 
         let mut workload = match &self.traffic {
             Some(file) => {
@@ -106,6 +106,11 @@ impl TimelineArgs {
         };
         Ok(Script { changes: changes(events, &workload.nodes, seconds)?, workload, seconds, rebalance })
     }
+}
+
+fn check_streams(streams: u64) -> anyhow::Result<()> {
+    ensure!(streams <= MAX_STREAMS, "a simulation over time has at most {MAX_STREAMS} streams");
+    Ok(())
 }
 
 /// Separates an event from its time. Other text after `@` belongs to a label.
@@ -145,7 +150,7 @@ fn changes(events: &[String], nodes: &[Named], seconds: u64) -> anyhow::Result<V
 }
 
 fn read_traffic(env: &Env, file: &Path) -> anyhow::Result<Workload> {
-    let text = read_text(env, file)?;
+    let text = read_recording(env, file)?;
     let samples: Result<Vec<Top>, _> = serde_json::Deserializer::from_str(&text).into_iter::<Top>().collect();
     let samples = samples.context("expected the output of `headwater top --json`")?;
     if let Some(sample) = samples.iter().find(|it| it.total.streams > it.streams.len() as u64) {
@@ -157,6 +162,7 @@ fn read_traffic(env: &Env, file: &Path) -> anyhow::Result<Workload> {
         note!("node {node} did not report, so the traffic is incomplete");
     }
     let workload = Workload::recorded(samples)?;
+    check_streams(workload.streams() as u64)?;
     ensure!(workload.streams() > 0, "it has no traffic; run `headwater top --json` while clients are active");
     Ok(workload)
 }

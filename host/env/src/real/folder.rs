@@ -1,6 +1,6 @@
 //! A directory handle. Operations reach the same directory even after it is renamed.
 
-use super::{RealFile, drop_page_cache, platform};
+use super::{RealFile, drop_page_cache, modes, platform};
 use crate::{DiskFile, FlushFailed, Folder};
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, RenameFlags};
 use rustix::io::Errno;
@@ -32,7 +32,7 @@ impl RealFolder {
 
     fn file(&self, name: &str, flags: OFlags) -> io::Result<File> {
         let flags = flags | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-        Ok(File::from(rustix::fs::openat(&self.0, name, flags, Mode::from_raw_mode(0o644))?))
+        Ok(File::from(rustix::fs::openat(&self.0, name, flags, modes::restrict(0o644))?))
     }
 }
 
@@ -104,7 +104,7 @@ impl Folder for RealFolder {
     }
 
     fn folder(&self, name: &str) -> io::Result<Box<dyn Folder>> {
-        match rustix::fs::mkdirat(&self.0, name, Mode::from_raw_mode(0o777)) {
+        match rustix::fs::mkdirat(&self.0, name, modes::restrict(0o777)) {
             Ok(()) | Err(Errno::EXIST) => {}
             Err(error) => return Err(error.into()),
         }

@@ -1,8 +1,8 @@
 //! Calls the active policy and interprets its verdict. Shared by apply, proposers and planners.
 
 use super::{
-    Context, Decision, DecisionExtension, Member, OUT_OF_FUEL, OnFailure, PlaceRequest, PlacementCause,
-    Trigger, Verdict, clean_reason,
+    Context, Decision, DecisionExtension, Member, OUT_OF_FUEL, OnFailure, POLICY_FAILED, PlaceRequest,
+    PlacementCause, Trigger, Verdict, clean_reason,
 };
 use crate::command::Command;
 use crate::least_ratio;
@@ -152,14 +152,14 @@ impl State {
             }
             Verdict::Node(node, _) => {
                 placement.observer().not_a_candidate(policy, node);
-                format!("the policy failed: node {node} is not a candidate")
+                format!("{POLICY_FAILED}: node {node} is not a candidate")
             }
-            Verdict::Refuse(_) => "the policy failed: it was activated without refusals".to_owned(),
-            Verdict::Fault(message) if message.is_empty() => "the policy failed".to_owned(),
+            Verdict::Refuse(_) => format!("{POLICY_FAILED}: it was activated without refusals"),
+            Verdict::Fault(message) if message.is_empty() => POLICY_FAILED.to_owned(),
             Verdict::Fault(message) if self.version() < V16 && message.starts_with(OUT_OF_FUEL) => {
-                format!("the policy failed: {OUT_OF_FUEL}")
+                format!("{POLICY_FAILED}: {OUT_OF_FUEL}")
             }
-            Verdict::Fault(message) => format!("the policy failed: {message}"),
+            Verdict::Fault(message) => format!("{POLICY_FAILED}: {message}"),
         };
 
         match self.policy_settings().on_failure {

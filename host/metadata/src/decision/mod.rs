@@ -27,6 +27,8 @@ use std::sync::Arc;
 
 /// Size limit of a reason, in bytes.
 pub const MAX_REASON: usize = 200;
+/// How the reason of a failed placement starts.
+pub const POLICY_FAILED: &str = "the policy failed";
 /// How the message of a fuel fault starts. Below cluster version 16, a reason has nothing after it.
 pub const OUT_OF_FUEL: &str = "out of fuel";
 /// The reason that is recorded when a node opens a stream that no placement gave it.

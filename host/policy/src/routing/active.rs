@@ -70,10 +70,7 @@ impl Policies {
             Err(fault) => {
                 self.route_failed(active, input, &fault);
                 let action = match fails_closed {
-                    true => Action::Reject(
-                        503,
-                        format!("the routing policy failed: {}", fault.cause.as_str()).into(),
-                    ),
+                    true => Action::Reject(503, "the routing policy failed".into()),
                     false => native(),
                 };
                 (action, Some(fault.cause))

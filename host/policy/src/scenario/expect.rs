@@ -96,7 +96,7 @@ impl Expected {
             }
             Expected::Any(ids) => ids.clone(),
             Expected::Counts(counts) => {
-                let total: u64 = counts.values().sum();
+                let total = counts.values().copied().fold(0, u64::saturating_add);
                 if total != count {
                     return Err(format!("`count` is {count} but `expect` adds up to {total}"));
                 }

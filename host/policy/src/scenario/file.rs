@@ -8,6 +8,11 @@ use headwater_node_metadata::decision::{Config, Trigger};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The most streams of a case, whose results are all kept in memory.
+const MAX_COUNT: u64 = 100_000;
+/// The most streams of all the cases in a file.
+const MAX_TOTAL_COUNT: u64 = 1_000_000;
+
 pub(super) const TRIGGERS: [(&str, Trigger); 7] = [
     ("first-use", Trigger::FirstUse),
     ("failover", Trigger::Failover),
@@ -124,7 +129,15 @@ impl Suite {
         let route = self.route.iter().map(|case| (&case.name, case.validate()));
         place.chain(route).try_for_each(|(name, result)| {
             result.map_err(|what| ScenarioError::Meaning { case: name.clone(), what })
-        })
+        })?;
+
+        let total: u64 = self.place.iter().map(|case| case.count).sum();
+        if total > MAX_TOTAL_COUNT {
+            return Err(ScenarioError::Form(format!(
+                "the cases place {total} streams, but the limit is {MAX_TOTAL_COUNT}; lower their `count`"
+            )));
+        }
+        Ok(())
     }
 }
 
@@ -145,8 +158,8 @@ impl PlaceCase {
         if self.tenants.is_some_and(|tenants| tenants == 0 || !self.stream.contains("{tenant}")) {
             return Err("`tenants` must be at least 1, and needs {tenant} in `stream`".to_owned());
         }
-        if self.count == 0 {
-            return Err("`count` must be at least 1".to_owned());
+        if !(1..=MAX_COUNT).contains(&self.count) {
+            return Err(format!("`count` must be at least 1, and at most {MAX_COUNT}"));
         }
         if self.count > 1 && self.id.is_some() {
             return Err("`id` names one stream, so `count` must be 1".to_owned());

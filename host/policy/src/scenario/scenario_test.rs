@@ -149,6 +149,7 @@ fn rejects_invalid_scenarios() {
         (&place("expect = { 1 = 2 }"), "`count` is 1 but `expect` adds up to 2"),
         (&place("expect = { one = 1 }"), "invalid node id \"one\""),
         (&place("expect = 1\ncount = 0"), "`count` must be at least 1"),
+        (&place("expect = 1\ncount = 100_001"), "at most 100000"),
         (&place("expect = 1\nfallback = \"sleep\""), "unknown fallback cause \"sleep\""),
         (&place("expect = 1\nnodes = [{ id = 1 }, { id = 1 }]"), "duplicate node 1"),
         ("{\"place\": 1}", "invalid type"),
@@ -368,4 +369,12 @@ fn a_failover_to_a_node_without_the_expected_labels_fails() {
 
     let config = Config::new("place = [{ prefix = '/eu/', require = { region = 'eu' } }]");
     assert_eq!(failed(&Trial::load(crate::shipped::get("rules").unwrap(), &config).unwrap()), []);
+}
+
+#[test]
+fn the_streams_of_all_cases_have_a_limit() {
+    let case = "[[place]]\nname = 'many'\nstream = '/{n}'\nexpect = 'any'\ncount = 100_000\n";
+    Suite::parse(&case.repeat(10)).expect("at the limit");
+    let error = Suite::parse(&case.repeat(11)).expect_err("over the limit").to_string();
+    assert!(error.contains("place 1100000 streams, but the limit is 1000000"), "{error}");
 }

@@ -25,6 +25,15 @@ pub struct Server {
     pub timeline: Option<(i64, u32)>,
 }
 
+/// The other roles that have privileges on a store's table. The names are quoted for SQL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sharing {
+    /// The table, with its schema.
+    pub table: String,
+    /// The roles, or `PUBLIC`.
+    pub roles: Vec<String>,
+}
+
 /// A process's connections to a table, whose server can be replaced at any time.
 #[async_trait]
 pub trait Database: Send + Sync {
@@ -45,6 +54,11 @@ pub trait Database: Send + Sync {
     /// interrupted is visible before that.
     async fn flush(&self, _path: &Path) -> Result<()> {
         Ok(())
+    }
+
+    /// Who else has access to the table, if anybody.
+    async fn sharing(&self) -> Result<Option<Sharing>> {
+        Ok(None)
     }
 
     /// Makes later requests use new connections.

@@ -1,7 +1,8 @@
 //! A directory as an object store with durable creates.
 //!
 //! A put returns after the file and its directory entry are synced, and fsync failures are distinguished from
-//! other errors. Other operations delegate to `object_store`'s local store.
+//! other errors. Other operations delegate to `object_store`'s local store, whose own puts would leave the
+//! permissions to a default ACL.
 
 use crate::backend::folders::Folders;
 use crate::backend::free_space::MAX_RESERVE_USE;
@@ -98,6 +99,24 @@ impl LocalFiles {
         created.map_err(|error| translate(location, error))?;
         Ok(PutResult { e_tag: None, version: None, extensions: Default::default() })
     }
+
+    /// Creates the object under the name of a temporary file, and renames it. It may use the reserve.
+    async fn overwrite(&self, location: &Path, payload: PutPayload) -> Result<PutResult> {
+        let folders = self.folders.clone();
+        let disk = self.env.disk.clone();
+        let path = self.files.path_to_filesystem(location)?;
+        let mut temporary = path.clone();
+        temporary.as_mut_os_string().push(format!("#{}", self.env.entropy.u128()));
+        let parts: Vec<Bytes> = payload.iter().cloned().collect();
+
+        let overwrite = move || {
+            folders.create(&temporary, &parts)?;
+            disk.rename(&temporary, &path).inspect_err(|_| drop(disk.remove(&temporary)))
+        };
+        let written = self.env.spawn_blocking(overwrite).await?;
+        written.map_err(|error| translate(location, error))?;
+        Ok(PutResult { e_tag: None, version: None, extensions: Default::default() })
+    }
 }
 
 fn is_unfinished(path: &std::path::Path) -> bool {
@@ -134,7 +153,8 @@ impl ObjectStore for LocalFiles {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
         match options.mode {
             PutMode::Create => self.create(location, payload).await,
-            _ => self.files.put_opts(location, payload, options).await,
+            PutMode::Overwrite => self.overwrite(location, payload).await,
+            PutMode::Update(_) => self.files.put_opts(location, payload, options).await,
         }
     }
 

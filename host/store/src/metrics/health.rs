@@ -2,6 +2,7 @@
 //!
 //! The result is reported, and restarts close timers. Nothing here delays a request. The test write also serves the store monitor.
 
+use crate::backend::database::Sharing;
 use crate::error::failure::{FailureKind, Reason};
 use crate::metrics::stats::Method;
 use crate::request::hedge::{Hedged, ResendIf};
@@ -51,6 +52,8 @@ pub struct StoreCondition {
     pub throttled: Option<Duration>,
     /// What a database has recently warned of or refused.
     pub warnings: Vec<String>,
+    /// Who else has access to the table of a database.
+    pub sharing: Option<Sharing>,
     /// The latest error, while the credentials of a bucket cannot be refreshed.
     pub credentials: Option<String>,
     /// The bucket may keep deleted objects as versions.
@@ -64,6 +67,7 @@ pub struct StoreCondition {
 pub(crate) struct Health {
     activities: [Recent; 3],
     full: Option<(Duration, String)>,
+    sharing: Option<Sharing>,
 }
 
 #[derive(Default)]
@@ -136,6 +140,7 @@ impl Health {
                 .filter(|(at, _)| now < *at + FULL_EXPIRY)
                 .map(|(_, error)| error.clone()),
             slow: slow.map(|it| it.end.saturating_sub(it.start)).max(),
+            sharing: self.sharing.clone(),
             ..StoreCondition::default()
         }
     }
@@ -184,7 +189,15 @@ impl Store {
 
     /// Brings [`Store::condition`] up to date on an idle node.
     pub async fn update_condition(&self) {
-        futures_util::future::join(self.test_write(), self.recheck_archived()).await;
+        futures_util::future::join3(self.test_write(), self.recheck_archived(), self.check_sharing()).await;
+    }
+
+    /// Keeps the last result after a failure, which the test write reports.
+    async fn check_sharing(&self) {
+        let Some(database) = self.backend().database() else { return };
+        if let Some(Ok(sharing)) = self.env().timeout(STALL, database.sharing()).await {
+            self.stats().health.lock().sharing = sharing;
+        }
     }
 
     /// Creates and deletes a small object, unless a write has just succeeded.

@@ -13,6 +13,8 @@ pub(crate) const NETWORK_REMEDY: &str =
 const PRIMARY_REMEDY: &str = "connect to the primary, with default_transaction_read_only off";
 const SCHEMA_REMEDY: &str =
     "create the schema and grant the user USAGE and CREATE on it, or set table=SCHEMA.NAME";
+const ROW_SECURITY_REMEDY: &str =
+    "connect as the table's owner or a member of it, without FORCE ROW LEVEL SECURITY";
 const LOCATION_REMEDY: &str = "write the location in full, as in postgres://USER@HOST:PORT/DATABASE";
 
 /// Fragments of the driver's errors. The server translates its messages, so they are matched by SQLSTATE. PgBouncer
@@ -37,7 +39,7 @@ const DIAGNOSES: &[(&[&str], FailureKind, &str)] = &[
     (
         &["42501"],
         FailureKind::Other,
-        "the user needs CONNECT on the database and CREATE on the schema, and should own the table",
+        "the user needs CONNECT on the database and CREATE on the schema, and should own the table or be a member of its owner",
     ),
     (&["42P01"], FailureKind::Other, "the table was dropped, or this is another database"),
     (
@@ -95,6 +97,8 @@ pub(super) enum Error {
     NotPinnedServer,
     #[error("the search_path has no schema in which to create the table")]
     NoSchema,
+    #[error("row-level security hides the rows of the table from this user")]
+    HiddenRows,
     #[error("the table is missing and is not created, because {0}")]
     DoubtfulLocation(&'static str),
     #[error("commits are not durable: {0}")]
@@ -134,6 +138,7 @@ impl Error {
                 (FailureKind::Other, Some("make the store URL lead to the promoted server"))
             }
             Error::NoSchema => (FailureKind::Other, Some(SCHEMA_REMEDY)),
+            Error::HiddenRows => (FailureKind::Other, Some(ROW_SECURITY_REMEDY)),
             Error::DoubtfulLocation(_) => (FailureKind::Other, Some(LOCATION_REMEDY)),
             Error::NotDurable(_) => (FailureKind::NotDurable, None),
             Error::Replaced | Error::NotPinnedServer | Error::Other(_) => (FailureKind::Other, None),

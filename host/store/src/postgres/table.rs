@@ -1,5 +1,6 @@
 //! The table of a store, and the statements on it.
 
+use super::access;
 use super::connection::Parameters;
 use super::error::Error;
 use super::pool::{Lane, Pool};
@@ -7,7 +8,7 @@ use super::primary::STARTED;
 use super::schema::{self, Schema, literal, qualify};
 use super::settings::Settings;
 use super::vacuum::Vacuum;
-use crate::backend::database::Server;
+use crate::backend::database::{Server, Sharing};
 use bytes::{Bytes, BytesMut};
 use headwater_node_env::Env;
 use object_store::PutPayload;
@@ -54,18 +55,28 @@ impl Table {
         if self.name.get().is_none()
             && let Schema::Found(schema) = Box::pin(schema::find(&self.pool)).await?
         {
-            self.name.get_or_init(|| qualify(&schema, &self.settings().table));
+            Box::pin(self.adopt(&schema)).await?;
         }
         Ok(self.name.get().map(String::as_str))
+    }
+
+    /// Uses the table that exists in `schema` from now on, and returns its name.
+    async fn adopt(&self, schema: &str) -> Result<&str, Error> {
+        let name = qualify(schema, &self.settings().table);
+        access::check_rows_are_visible(&self.pool, &name).await?;
+        Ok(self.name.get_or_init(|| name))
+    }
+
+    pub(super) async fn sharing(&self) -> Result<Option<Sharing>, Error> {
+        let Some(name) = self.name().await? else { return Ok(None) };
+        access::sharing(&self.pool, name).await
     }
 
     /// Creates the table unless it exists, and returns its name. Several processes may do so at once.
     async fn create(&self) -> Result<&str, Error> {
         let settings = self.settings();
         let schema = match (schema::find(&self.pool).await?, settings.location_doubt) {
-            (Schema::Found(schema), _) => {
-                return Ok(self.name.get_or_init(|| qualify(&schema, &settings.table)));
-            }
+            (Schema::Found(schema), _) => return self.adopt(&schema).await,
             (Schema::Empty(Some(schema)), None) => schema,
             (Schema::Empty(_), Some(doubt)) => return Err(Error::DoubtfulLocation(doubt)),
             (Schema::Empty(None), None) => return Err(Error::NoSchema),
@@ -78,10 +89,12 @@ impl Table {
                 IF to_regclass({}) IS NULL THEN
                     CREATE TABLE {name} (key text COLLATE \"C\" PRIMARY KEY, contents bytea NOT NULL) WITH ({OPTIONS});
                     ALTER TABLE {name} ALTER contents SET STORAGE EXTERNAL;
+                    {}
                 END IF;
             EXCEPTION WHEN duplicate_table OR duplicate_object OR unique_violation THEN NULL;
             END",
-            literal(&name)
+            literal(&name),
+            access::revoke_defaults(&name)
         );
         self.pool.query(Lane::Other, &format!("DO {}", literal(&block)), &[], 0).await?;
         Ok(self.name.get_or_init(|| name))

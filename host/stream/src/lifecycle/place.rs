@@ -5,7 +5,7 @@ use crate::api::StreamError;
 use crate::lifecycle::step::{is_only_choice, replaceable_choice};
 use crate::log::Log;
 use headwater_node_env::count;
-use headwater_node_metadata::decision::PlacementCause;
+use headwater_node_metadata::decision::{POLICY_FAILED, PlacementCause};
 use headwater_node_metadata::{Answer, Digest, Node, NodeId, Outcome, Rejection, Stream, StreamId, View};
 use std::sync::Arc;
 use std::time::Duration;
@@ -110,7 +110,11 @@ impl Inner {
     }
 }
 
+/// A policy words its refusals for clients, but the message of a panic can quote its configuration.
 fn refused(reason: &str) -> StreamError {
+    if reason.starts_with(POLICY_FAILED) {
+        return StreamError::NoCandidate("the placement policy failed".into());
+    }
     StreamError::NoCandidate(format!("the placement policy refused the stream: {reason}").into())
 }
 

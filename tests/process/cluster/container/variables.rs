@@ -90,3 +90,19 @@ fn a_valid_variable_is_not_blamed() {
         Ok(())
     });
 }
+
+#[test]
+fn the_variables_of_a_user_stop_no_command() {
+    run(async {
+        let mut container = Container::new()?;
+        container.set("HEADWATER_PROD_TOKEN", "mine");
+        container.set("HEADWATER_API_TOKEN", "mine");
+        container.set("HEADWATER_URL", format!("127.0.0.1:{}", container.variables["PORT"]));
+        container.set("HEADWATER_TOKEN", TOKEN);
+        let _node = container.start("").await?;
+
+        container.exec("run /job -- /bin/true", 0).await?;
+        container.exec("backup --to ./backup", 0).await?;
+        expect_text(&container.exec("copy --help", 0).await?, "Usage")
+    });
+}

@@ -1,10 +1,12 @@
 //! The failure mode that an activation gets without `--on-failure`.
 
 use super::mistakes::push_probe;
-use crate::harness::operator::{expect_on, placed_stream, start};
+use crate::harness::operator::{expect_on, placed_stream, start, start_with};
 use crate::harness::{Cluster, url};
 use crate::scenarios::scenario;
 use anyhow::Result;
+use headwater_harness::batches;
+use headwater_node_server::config::Routing;
 
 async fn failure_mode(cluster: &Cluster) -> Result<serde_json::Value> {
     Ok(cluster.api(1).policies().await?["settings"]["on_failure"].take())
@@ -29,6 +31,47 @@ fn a_rule_holds_through_the_panics_of_its_policy() {
         client.get(url(1, "/open")).send().await?.expect(200)?;
         Ok(())
     });
+}
+
+#[test]
+fn only_operators_get_the_message_of_a_panic() {
+    for routing in [Routing::Redirect, Routing::Forward] {
+        scenario(async move |cluster| {
+            start_with(cluster, 3, move |config| config.client.routing = routing).await?;
+            push_probe(cluster).await?;
+            cluster.write_operator_file("config", "panic /place\nroute-panic /route\nrefuse /never")?;
+            let client = cluster.client();
+            for stream in ["/place", "/route", "/never"] {
+                client.create(url(1, stream)).await?;
+            }
+            expect_on(cluster, 1, "policy activate probe --config config --force", 0, &[]).await?;
+
+            for (stream, expected) in [
+                ("/place", "the placement policy failed"),
+                ("/route", "the routing policy failed"),
+                ("/never", "the placement policy refused the stream: refused by probe"),
+            ] {
+                for node in 1..=3 {
+                    let append = client.post(url(node, stream)).content_type("application/octet-stream");
+                    let live_read = client.get(url(node, &format!("{stream}?offset=-1&live=long-poll")));
+                    let headers = [("content-type".to_owned(), "application/octet-stream".to_owned())];
+                    let entries = batches::body(&[batches::entry(stream, &headers, b"x")]);
+                    let batch = client.post(url(node, "/__ds/appends")).body(entries);
+
+                    let mut responses = batches::results(batch.send().await?)?;
+                    responses.extend([append.body("x").send().await?, live_read.send().await?]);
+                    for response in responses {
+                        assert_eq!(response.expect(503)?.json()?["detail"], expected, "node {node}");
+                    }
+                }
+            }
+
+            let messages = ["cannot place /place", "cannot route /route"];
+            expect_on(cluster, 1, "policy log --failures", 0, &messages).await?;
+            expect_on(cluster, 1, "explain /place", 0, &messages[..1]).await?;
+            Ok(())
+        });
+    }
 }
 
 #[test]
