@@ -15,8 +15,8 @@ use std::time::Duration;
 
 /// How long a request waits for this node to load the active policy.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(2);
-const HIDDEN_CLIENT: &str = "the policy rejects some addresses, and this request may be from one, through a proxy. Name \
-    every proxy in the node's --trusted-proxy, and have it send X-Forwarded-For";
+const HIDDEN_CLIENT: &str = "the policy rejects some addresses, and this request may be from one, through a proxy. \
+    Name every proxy in the node's --trusted-proxy, and have it send X-Forwarded-For";
 
 impl PolicyInput<'_> {
     /// Returns the current view once requests can be routed under it.

@@ -36,8 +36,8 @@ impl RequestSource for SentBy<'_> {
 }
 
 impl Policies {
-    /// Whether the active policy would reject this request from any of these clients, where `None` is an unknown address.
-    /// Nobody has sent those requests, so a failure does not count against the policy.
+    /// Whether the active policy would reject this request from any of these clients, where `None` is an unknown
+    /// address. Nobody has sent those requests, so a failure does not count against the policy.
     pub fn rejects_any_client(
         &self,
         input: RouteRequest<'_>,

@@ -29,8 +29,8 @@ enum AuthMode {
 #[derive(Args, Clone, Debug, Serialize)]
 pub(crate) struct AuthFlags {
     /// Whether the client listener requires credentials. Use the same value on every node. Without this flag, the node
-    /// is local only: it must listen on loopback, refuses other host names, the pages of other sites and a proxy's outside
-    /// clients, and joins no cluster that requires tokens. With --single, the default is `required`.
+    /// is local only: it must listen on loopback, refuses other host names, the pages of other sites and a proxy's
+    /// outside clients, and joins no cluster that requires tokens. With --single, the default is `required`.
     #[arg(long, env = "HEADWATER_AUTH", value_enum)]
     auth: Option<AuthMode>,
     /// File containing the app token, which allows every stream operation and no admin request. Defaults to the token
