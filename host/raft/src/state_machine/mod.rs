@@ -350,8 +350,10 @@ impl StateMachine {
             if batch.commands.iter().any(|command| matches!(command, Command::PutPolicy { .. })));
         let next_id = self.state.next_stream_id();
         let outcomes = self.apply_entry(id.index, proposal.0.clone()).await?;
-        // A recovery can start offset lineages without its command showing that.
-        if proposal.0.is_observable(&outcomes) || self.state.next_stream_id() != next_id {
+        // A recovery can start offset lineages without its command showing that. A registration only skips ids.
+        let has_used_ids =
+            matches!(&*proposal.0, metadata::Entry::Batch(_)) && self.state.next_stream_id() != next_id;
+        if proposal.0.is_observable(&outcomes) || has_used_ids {
             self.published.record_observable(&self.state);
         }
         self.published.recent.record(&self.state);

@@ -36,6 +36,6 @@ pub(crate) async fn rescue(parts: &Components, streams: &Streams) -> Result<(), 
     let Some((location, store)) = parts.stores.separate() else { return Ok(()) };
     store.check_cluster().await.map_err(|error| StoreError::Failed {
         what: format!("keep the WAL in --wal-store {}", location.url),
-        reason: format!("{error}. This node has committed its appends to --store. Start it again"),
+        reason: format!("it was emptied or cannot be read ({error}). This node has committed its appends to --store. Start it again"),
     })
 }

@@ -174,8 +174,8 @@ pub enum StoreError {
     #[error(
         "the WAL store {url} belongs to the store at {recorded}, but --store is at {own}. Nothing was fenced. If \
          --store is a copy, run `headwater restore --older-copy` on it with an empty data directory, and start it \
-         with an empty --wal-store or none. If the store has only moved or has another address, or the WAL store \
-         was copied with it, delete the object `{}` from the WAL store and try again",
+         with an empty --wal-store or none. If the store has only moved or has another address, or that WAL store \
+         is itself a copy, delete the object `{}` from it and try again",
         layout::main_store()
     )]
     PairedElsewhere {
