@@ -35,7 +35,7 @@ mod tls;
 mod wal_store;
 
 pub use components::Components;
-pub use headwater_node_admin::TemporaryData;
+pub use headwater_node_admin::Notice;
 pub use headwater_node_control::used_memory;
 pub use headwater_node_raft::DirError;
 pub use initial_policy::PolicyFlags;

@@ -2,7 +2,8 @@
 
 use super::backup::headwater;
 use anyhow::ensure;
-use headwater_harness::{Store, placed_stream, reads_everywhere, run, test_dir};
+use headwater_harness::node::copy_dir;
+use headwater_harness::{Store, eventually, placed_stream, reads_everywhere, run, test_dir};
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -14,6 +15,7 @@ fn backup_refuses_a_directory_inside_or_around_a_store() {
         let (admin, root, env) = (cluster.node(1).admin(), cluster.dir(), BTreeMap::new());
         symlink(cluster.store_dir(), root.join("link"))?;
         symlink(cluster.store_dir().join("meta"), root.join("deep"))?;
+        symlink(cluster.node(1).settings().data, root.join("in-data"))?;
         for (name, id) in [("other", format!("{:032x}\n", 7)), ("unrelated", "production\n".to_owned())] {
             fs::create_dir(root.join(name))?;
             fs::write(root.join(name).join("cluster"), id)?;
@@ -27,6 +29,7 @@ fn backup_refuses_a_directory_inside_or_around_a_store() {
             ("other/backups", Some("the store of cluster 0000")),
             ("link/", Some("own store")),
             ("", Some("contains the cluster's store")),
+            ("in-data/backups", Some("overlaps the data directory")),
             ("store-backup", None),
             ("unrelated/backups", None),
         ] {
@@ -86,6 +89,70 @@ fn a_new_store_in_the_data_directory_is_refused_before_anything_is_created() {
             ensure!(stderr.contains("inside the data directory") == (code == 2), "{args:?}: {stderr}");
         }
         ensure!(fs::read_dir(&data)?.next().is_none());
+        Ok(())
+    });
+}
+
+#[test]
+fn a_new_data_directory_in_a_folder_of_the_store_is_refused() {
+    run(async {
+        let root = test_dir()?;
+        let path = |name: &str| root.join(name).display().to_string();
+        fs::create_dir(root.join("volume"))?;
+        symlink(root.join("volume"), root.join("link"))?;
+        let stores = ["--store", &path("volume"), "--wal-store", &path("fast")];
+
+        for (data, code) in [
+            ("volume/data", 2),
+            ("volume/meta/node-1", 2),
+            ("link/data/", 2),
+            ("volume/missing/../data", 2),
+            ("fast/files", 2),
+            ("volume/node-1", 0),
+            ("volume/database", 0),
+        ] {
+            let data = path(data);
+            let args = [&["serve", "--dump-config", "--node-id=1", "--data", &data][..], &stores].concat();
+            let (_, stderr) = headwater(code, &args, &BTreeMap::new()).await?;
+            ensure!(stderr.contains("overlaps the data directory") == (code == 2), "{args:?}: {stderr}");
+        }
+
+        let args = ["restore", "--node-id=1", "--store", &path("volume"), "--data", &path("volume/data")];
+        let (_, stderr) = headwater(1, &args, &BTreeMap::new()).await?;
+        ensure!(stderr.contains("overlaps the data directory"), "{stderr}");
+        ensure!(fs::read_dir(root.join("volume"))?.next().is_none());
+        Ok(())
+    });
+}
+
+#[test]
+fn an_existing_data_directory_in_the_store_starts_and_doctor_has_the_remedy() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(1).slow_eviction().start().await?;
+        let node = cluster.node(1);
+        placed_stream(&cluster, node, "/s").await?;
+        node.terminate().await?;
+
+        let nested = cluster.store_dir().join("data");
+        copy_dir(&node.settings().data, &nested)?;
+        node.configure(|settings| settings.data = nested.clone());
+        node.start().await?;
+        reads_everywhere(&cluster, "/s", b"first of /s\n").await?;
+        eventually("the finding", || async {
+            let doctor = node.try_command(&["doctor"]).await?;
+            let report = String::from_utf8(doctor.stdout)?;
+            ensure!(!doctor.status.success() && report.contains("store_in_data_directory"), "{report}");
+            Ok(())
+        })
+        .await?;
+        node.terminate().await?;
+
+        let copy = cluster.dir().join("copy");
+        copy_dir(&nested, &copy)?;
+        node.configure(|settings| settings.data = copy.clone());
+        node.start().await?;
+        reads_everywhere(&cluster, "/s", b"first of /s\n").await?;
+        eventually("a clean diagnosis", || node.command(&["doctor"])).await?;
         Ok(())
     });
 }

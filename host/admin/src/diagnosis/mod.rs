@@ -28,7 +28,7 @@ mod tenant_rules;
 mod text;
 mod wal_store_rule;
 
-pub use notices::{Notices, TemporaryData};
+pub use notices::{Notice, Notices};
 pub use observe::{Diagnosis, DiagnosisSources};
 pub(crate) use survey::is_stale;
 pub(crate) use survey::survey;

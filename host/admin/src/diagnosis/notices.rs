@@ -15,12 +15,13 @@ pub struct Notices {
     /// The key of a lost object that is not repaired yet.
     unrepaired: Mutex<Option<String>>,
     secondary_secret_flaw: Mutex<Option<&'static str>>,
-    temporary_data: Mutex<Option<TemporaryData>>,
+    temporary_data: Mutex<Option<Notice>>,
+    nested_store: Mutex<Option<Notice>>,
 }
 
-/// Describes a data directory that has fallen back to a temporary one.
+/// Describes a problem with the location of the data directory.
 #[derive(Clone, Debug)]
-pub struct TemporaryData {
+pub struct Notice {
     /// Where it is, and why.
     pub message: String,
     /// What the operator can do.
@@ -50,8 +51,13 @@ impl Notices {
     }
 
     /// Reports that the data directory has fallen back to a temporary one, or that it has not.
-    pub fn set_temporary_data(&self, fallback: Option<TemporaryData>) {
+    pub fn set_temporary_data(&self, fallback: Option<Notice>) {
         *self.temporary_data.lock() = fallback;
+    }
+
+    /// Reports that a store has files in the data directory, or that none has.
+    pub fn set_nested_store(&self, overlap: Option<Notice>) {
+        *self.nested_store.lock() = overlap;
     }
 
     /// Dates a new loss, and forgets an old one.
@@ -67,11 +73,17 @@ impl Notices {
     pub(super) fn findings(&self, now: Duration) -> Vec<Finding> {
         self.sample(now);
         let loss = self.unrepaired_finding().or_else(|| self.loss_finding(now));
-        [loss, self.secret_finding(), self.data_finding()].into_iter().flatten().collect()
+        let findings = [loss, self.secret_finding(), self.data_finding(), self.nesting_finding()];
+        findings.into_iter().flatten().collect()
+    }
+
+    fn nesting_finding(&self) -> Option<Finding> {
+        let Notice { message, remedy } = self.nested_store.lock().clone()?;
+        Some(error("store_in_data_directory", message, remedy))
     }
 
     fn data_finding(&self) -> Option<Finding> {
-        let TemporaryData { message, remedy } = self.temporary_data.lock().clone()?;
+        let Notice { message, remedy } = self.temporary_data.lock().clone()?;
         Some(warning("data_directory_temporary", message, remedy))
     }
 

@@ -2,7 +2,7 @@
 
 use anyhow::anyhow;
 use headwater_node_env::Env;
-use headwater_node_server::{DirError, NodeError, Settings, TemporaryData};
+use headwater_node_server::{DirError, NodeError, Notice, Settings};
 use rustix::fs::{Access, access};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ fn obstacle() -> Option<ErrorKind> {
 }
 
 /// Describes the fallback to a temporary directory, if these settings use it.
-pub(crate) fn fallback(settings: &Settings) -> Option<TemporaryData> {
+pub(crate) fn fallback(settings: &Settings) -> Option<Notice> {
     if settings.explicit.data {
         return None;
     }
@@ -42,11 +42,11 @@ pub(crate) fn fallback(settings: &Settings) -> Option<TemporaryData> {
         absolute(Path::new(".")).display(),
         settings.node.data.display()
     );
-    Some(TemporaryData { message, remedy: remedy(kind, Path::new(NAME)) })
+    Some(Notice { message, remedy: remedy(kind, Path::new(NAME)) })
 }
 
 /// Adds the remedy if `error` says that the data directory cannot be written.
-pub(crate) fn explain(error: anyhow::Error, data: &Path, fallback: Option<TemporaryData>) -> anyhow::Error {
+pub(crate) fn explain(error: anyhow::Error, data: &Path, fallback: Option<Notice>) -> anyhow::Error {
     let Some(NodeError::Dir(DirError::Io { error: cause, .. })) = error.downcast_ref() else { return error };
     let remedy = match (fallback, cause.kind()) {
         (Some(fallback), _) => fallback.remedy,

@@ -5,14 +5,16 @@ pub(crate) mod config_file;
 pub(crate) mod data_directory;
 pub(crate) mod log_format;
 
+use crate::nesting::{Overlap, spare_store};
 use crate::output::out;
 use crate::shutdown::{handle_signals, stdin_closed};
-use crate::{logging, nesting, store_owner, variables};
+use crate::{logging, new_store, store_owner, variables};
 use clap::Args;
 use headwater_node_admin_api::Exit;
 use headwater_node_env::Env;
 use headwater_node_server::config::ConfigError;
 use headwater_node_server::{Settings, secret};
+use headwater_node_store::{Store, Stores};
 use std::path::PathBuf;
 
 /// Arguments of `headwater serve`.
@@ -41,6 +43,10 @@ pub(crate) async fn run(
         return Ok(Exit::Done);
     }
 
+    check_new_buckets(&settings, &env).await?;
+    let overlap = find_overlap(&settings);
+    settings.nested_store = overlap.as_ref().map(Overlap::notice);
+
     settings.process.memory_limit = settings.process.memory_limit.resolve(&env);
     headwater_node_env::stderr::start_queue();
     headwater_node_env::task::exit_on_critical_panic();
@@ -60,10 +66,8 @@ pub(crate) async fn run(
     });
     let data = settings.node.data.clone();
     let fallback = settings.temporary_data.clone();
-    let nested_store = nested_store_warning(&settings);
     let result = headwater_node_server::run(settings, env, None, stop).await;
-    result
-        .map_err(|error| nesting::spare_store(data_directory::explain(error, &data, fallback), nested_store))
+    result.map_err(|error| spare_store(data_directory::explain(error, &data, fallback), overlap))
 }
 
 /// The flag and the URL of each store.
@@ -73,13 +77,31 @@ fn stores(settings: &Settings) -> impl Iterator<Item = (&'static str, &str)> {
 }
 
 fn check_new_stores(settings: &Settings) -> Result<(), ConfigError> {
-    let is_single = settings.cluster.single;
-    stores(settings)
-        .try_for_each(|(flag, url)| nesting::check_new_store(flag, url, &settings.node.data, is_single))
+    for (flag, url) in stores(settings) {
+        if let Some(overlap) = Overlap::find(url, &settings.node.data)
+            && !overlap.exists()
+        {
+            return Err(ConfigError(overlap.refusal()));
+        }
+        new_store::refuse_commented_directory(flag, url)?;
+        if settings.cluster.single {
+            new_store::refuse_container_layer(flag, url)?;
+        }
+    }
+    Ok(())
 }
 
-fn nested_store_warning(settings: &Settings) -> Option<String> {
-    stores(settings).find_map(|(_, url)| nesting::data_directory_warning(url, &settings.node.data))
+async fn check_new_buckets(settings: &Settings, env: &Env) -> anyhow::Result<()> {
+    for (flag, url) in stores(settings).filter(|(_, url)| new_store::is_commented_bucket(url)) {
+        let main = Store::open(&settings.storage.store, env.clone())?;
+        let store = if flag == "--store" { main } else { Stores::from(main).open_wal_store(url)? };
+        new_store::refuse_empty_bucket(flag, url, &store).await?;
+    }
+    Ok(())
+}
+
+fn find_overlap(settings: &Settings) -> Option<Overlap> {
+    stores(settings).find_map(|(_, url)| Overlap::find(url, &settings.node.data))
 }
 
 fn log_variables() {
@@ -96,11 +118,8 @@ fn log_variables() {
 fn log_data_directory(settings: &Settings) {
     let data = &settings.node.data;
     tracing::info!(path = %data_directory::absolute(data).display(), "using the data directory");
-    if let Some(fallback) = &settings.temporary_data {
-        tracing::warn!("{}; {}", fallback.message, fallback.remedy);
-    }
-    if let Some(warning) = nested_store_warning(settings) {
-        tracing::warn!("{warning}");
+    for notice in settings.temporary_data.iter().chain(&settings.nested_store) {
+        tracing::warn!("{}; {}", notice.message, notice.remedy);
     }
 }
 

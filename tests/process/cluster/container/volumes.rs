@@ -88,3 +88,34 @@ fn a_new_store_on_the_layer_of_a_container_is_refused() {
         Ok(())
     });
 }
+
+#[test]
+fn the_refusal_names_flags_that_work_in_a_development_container() {
+    run(async {
+        let mut container = Container::new()?;
+        // This overlay is writable.
+        let mount = r#"mount -t overlay -o lowerdir=../image,upperdir=../upper,workdir=../work overlay ../layer \
+            && cd ../layer && exec "$@""#;
+        let mut with_layer = WITH_LAYER;
+        with_layer[5] = mount;
+        let binary = container.entrypoint.clone();
+        container.entrypoint.splice(..0, with_layer);
+        for name in ["layer", "image", "upper", "work"] {
+            fs::create_dir(container.path(name))?;
+        }
+        container.variables.remove("HEADWATER_SINGLE");
+        container.set("HEADWATER_STORE", "./store");
+        container.set("HEADWATER_LISTEN", format!("127.0.0.1:{}", container.variables["PORT"]));
+
+        let refusal = container.exec("serve --single", 2).await?;
+        let flags = refusal.split('`').nth(1).unwrap_or_default();
+        let _node = container.spawn(flags)?;
+
+        container.entrypoint = binary;
+        container.set("HEADWATER_URL", container.variables["HEADWATER_LISTEN"].clone());
+        container.set("HEADWATER_TOKEN", super::TOKEN);
+        container.wait_for("create /hello").await?;
+        container.exec("append /hello first", 0).await?;
+        expect_text(&container.exec("read /hello", 0).await?, "first")
+    });
+}
