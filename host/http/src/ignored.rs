@@ -8,8 +8,8 @@ use crate::handlers::action::TRIM;
 use headwater_node_protocol::headers;
 use http::{HeaderMap, Method, request};
 
-/// The headers that make a request conditional. A close checks the first four.
-const CONDITIONS: [&str; 8] = [
+/// The headers that make a request conditional, or limit it to a part. A close checks the first four.
+const CONDITIONS: [&str; 11] = [
     "if-match",
     "stream-expected-offset",
     "stream-seq",
@@ -18,6 +18,9 @@ const CONDITIONS: [&str; 8] = [
     "if-unmodified-since",
     "if-modified-since",
     "if-range",
+    "range",
+    "content-range",
+    "headwater-stream-tag",
 ];
 
 /// The error message, if a request has a condition other than those that are `checked`.

@@ -7,10 +7,13 @@ use crate::scenarios::scenario;
 use anyhow::{Context, ensure};
 use serde_json::json;
 
-const CONDITIONS: [(&str, &str); 3] = [
+const CONDITIONS: [(&str, &str); 6] = [
     ("if-none-match", "*"),
     ("if-unmodified-since", "Thu, 01 Jan 1970 00:00:00 GMT"),
     ("stream-expected-offset", "0"),
+    ("range", "bytes=0-1"),
+    ("content-range", "bytes 0-1/4"),
+    ("headwater-stream-tag", "\"stream-0\""),
 ];
 const DRY_RUN: &str = r#"{"dry_run":true}"#;
 
