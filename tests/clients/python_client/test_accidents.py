@@ -121,7 +121,7 @@ def patient_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("headwater_client._sender._SLOW_SECONDS", PATIENCE)
 
 
-@pytest.mark.parametrize(("refusal", "count"), [(403, 1), (400, 2), (413, 2)])
+@pytest.mark.parametrize(("refusal", "count"), [(403, 1), (401, 1), (415, 1), (400, 2), (413, 2)])
 @pytest.mark.parametrize("loss", [504, 408, 404, None])
 async def test_appends_are_not_split_after_an_unknown_outcome(
     watched: AsyncHeadwater, network: Network, name: str, loss: int | None, refusal: int, count: int

@@ -145,6 +145,8 @@ for (const [loss, lose] of Object.entries(LOSSES)) {
   await check(`appends are not split after ${loss}`, async (prefix) => {
     for (const [refusal, count] of [
       [403, 1],
+      [401, 1],
+      [415, 1],
       [400, 2],
       [413, 2],
     ]) {

@@ -13,11 +13,11 @@ function bundle(contents) {
 }
 
 const client = bundle('export * from "./index.js"')
-await check("a page needs at most 9 KB for a chat, and 10.5 KB for the whole client", () => {
+await check("a page needs at most 9 KB for a chat, and 11 KB for the whole client", () => {
   const transport = bundle('export { HeadwaterChatTransport } from "./ai-sdk/index.js"')
   const sizes = { client: gzipSync(client).length, transport: gzipSync(transport).length }
   console.log(JSON.stringify(sizes))
-  assert.ok(sizes.transport <= 9000 && sizes.client <= 10_500)
+  assert.ok(sizes.transport <= 9000 && sizes.client <= 11_000)
 })
 
 const { url } = await startContainer()

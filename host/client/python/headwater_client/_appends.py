@@ -169,8 +169,8 @@ class Appends:
         except HeadwaterError as error:
             if error.code == "producer-fenced":
                 self._epochs.abandon(producer)
-            # The parts of a split would have new epochs, and so could be stored a second time.
-            if request.has_unknown_outcome and _may_concern_one_message(error):
+            # The parts of a split, or the caller's next attempt, would have new epochs and could be stored again.
+            if request.has_unknown_outcome and _denies_storage(error):
                 raise outcome_unknown(error, "read the stream before you append the message again") from error
             raise
         protocol.check_appended(request.action, response)
@@ -196,6 +196,12 @@ def _cancel_rest(queue: _Queue, group: _Group, task: asyncio.Future[None]) -> No
     for call in group.messages:
         if not call.done():
             call.cancel()
+
+
+def _denies_storage(error: HeadwaterError) -> bool:
+    """Whether a caller would conclude that nothing was stored. A stream that is gone holds no duplicate."""
+    is_refusal = error.status is not None and error.status >= 400
+    return is_refusal and not is_temporary(error) and error.code not in ("not-found", "deleted")
 
 
 def _may_concern_one_message(error: HeadwaterError) -> bool:

@@ -151,9 +151,11 @@ export class Appends {
       for (const call of calls) call.resolve()
     } catch (error) {
       if (hasCode(error, "producer-fenced")) this.#epochs.abandon(producer.id)
+      // The parts of a split, or the caller's next attempt, would have new epochs and could be stored a second time.
+      if (outcome.isUnknown && deniesStorage(error)) {
+        throw outcomeUnknown(error, "Read the stream before you append the message again")
+      }
       if (!mayConcernOneMessage(error)) throw error
-      // The parts would have new epochs, and so could be stored a second time.
-      if (outcome.isUnknown) throw outcomeUnknown(error, "Read the stream before you append the message again")
       if (calls.length === 1) return calls[0]?.reject(error)
 
       const middle = Math.ceil(calls.length / 2)
@@ -163,8 +165,14 @@ export class Appends {
   }
 }
 
+/** Whether a caller would conclude that nothing was stored. A stream that is gone holds no duplicate. */
+function deniesStorage(error: unknown): error is HeadwaterError {
+  if (!(error instanceof HeadwaterError) || isTemporary(error)) return false
+  return error.status !== undefined && error.status >= 400 && !hasCode(error, "not-found", "deleted")
+}
+
 /** A proxy or a policy may limit the size too, and a firewall may object to the content. */
-function mayConcernOneMessage(error: unknown): error is HeadwaterError {
+function mayConcernOneMessage(error: unknown): boolean {
   const isTooLarge = error instanceof HeadwaterError && error.status === 413
   return isTooLarge || hasCode(error, "invalid-body", "http-400", "http-403")
 }
