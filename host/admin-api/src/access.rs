@@ -3,6 +3,7 @@
 use crate::string_enum::string_enum;
 use headwater_node_metadata::sha256;
 use serde::{Deserialize, Serialize};
+use std::net::SocketAddr;
 use utoipa::ToSchema;
 
 /// The request header with random text, to which a node with a generated token responds with [`PROOF`].
@@ -10,9 +11,9 @@ pub const CHALLENGE: &str = "headwater-token-challenge";
 /// The response header with the result of [`proof`].
 pub const PROOF: &str = "headwater-token-proof";
 
-/// Shows that the listener at `port` has `token`, without revealing it. A relay at another port cannot pass it on.
-pub fn proof(challenge: &str, port: u16, token: &str) -> String {
-    sha256(format!("{PROOF} {challenge} {port} {token}").as_bytes()).to_string()
+/// Shows that a listener has `token`, without revealing it. A relay at another address cannot pass it on.
+pub fn proof(challenge: &str, listener: SocketAddr, token: &str) -> String {
+    sha256(format!("{PROOF} {challenge} {listener} {token}").as_bytes()).to_string()
 }
 
 /// What the caller may do.

@@ -12,6 +12,7 @@ use headwater_node_http::{AdminService, Body, ClientAddress, PublicAdmin};
 use http::{HeaderValue, Request, Version, header};
 use http_body_util::BodyExt;
 use hyper_util::server::conn::auto::Builder;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
@@ -100,7 +101,7 @@ impl Admin {
         let builder = Builder::new(Executor::new(env, timeouts));
         let builder = Arc::new(if self.http2 { builder } else { builder.http1_only() });
 
-        let service = self.proving_service(listener.local().port());
+        let service = self.proving_service(listener.local());
 
         // They end with the listener, because a process can outlive its node.
         let mut connections = tokio::task::JoinSet::new();
@@ -129,13 +130,13 @@ impl Admin {
     }
 
     /// Responds to challenges, so that a command sends the generated token to no other listener.
-    fn proving_service(&self, port: u16) -> Arc<AdminService> {
+    fn proving_service(&self, address: SocketAddr) -> Arc<AdminService> {
         let service = self.service.clone();
         let Some(token) = self.generated_token.clone() else { return service };
 
         Arc::new(move |request| {
             let challenge = request.headers().get(CHALLENGE).and_then(|value| value.to_str().ok());
-            let answer = challenge.and_then(|text| HeaderValue::try_from(proof(text, port, &token)).ok());
+            let answer = challenge.and_then(|text| HeaderValue::try_from(proof(text, address, &token)).ok());
             let responding = service(request);
             Box::pin(async move {
                 let mut response = responding.await;

@@ -12,7 +12,8 @@ use headwater_node_admin_api::access::{CHALLENGE, PROOF, proof};
 use headwater_node_env::Env;
 use headwater_node_server::secret::{self, admin_token_file};
 use http::Request;
-use url::Url;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use url::{Host, Url};
 
 pub(crate) struct GeneratedToken(String);
 
@@ -39,8 +40,37 @@ impl GeneratedToken {
         let request = Request::get(url).header(CHALLENGE, &challenge).body(Bytes::new())?;
         let response = transport.send(request).await.map_err(|error| remedy::admin(&error))?;
 
-        let expected = proof(&challenge, base.port_or_known_default().unwrap_or_default(), &self.0);
-        let is_proved = response.headers().get(PROOF).is_some_and(|answer| *answer == expected);
-        Ok(if is_proved { Some(&self.0) } else { None })
+        let Some(answer) = response.headers().get(PROOF) else { return Ok(None) };
+        let port = base.port_or_known_default().unwrap_or_default();
+        let is_proof_of = |ip| *answer == proof(&challenge, SocketAddr::new(ip, port), &self.0);
+
+        // A name has two addresses, and the one that the node does not use may have a relay.
+        let mut token = None;
+        for ip in addresses_of(base) {
+            if listeners_for(ip).into_iter().any(is_proof_of) {
+                token = Some(self.0.as_str());
+            } else if env.net.connect(&SocketAddr::new(ip, port).to_string()).await.is_ok() {
+                return Ok(None);
+            }
+        }
+        Ok(token)
     }
+}
+
+/// Where a loopback URL may lead.
+fn addresses_of(base: &Url) -> Vec<IpAddr> {
+    match base.host() {
+        Some(Host::Ipv4(ip)) => vec![ip.into()],
+        Some(Host::Ipv6(ip)) => vec![ip.to_canonical()],
+        _ => vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()],
+    }
+}
+
+/// The addresses with which a listener gets the connections to `ip`. `[::]` accepts IPv4 too.
+fn listeners_for(ip: IpAddr) -> Vec<IpAddr> {
+    let mut listeners = vec![ip, Ipv6Addr::UNSPECIFIED.into()];
+    if ip.is_ipv4() {
+        listeners.push(Ipv4Addr::UNSPECIFIED.into());
+    }
+    listeners
 }

@@ -158,6 +158,9 @@ fn the_generated_admin_token_is_sent_to_no_tunnel() {
         expect_no_token(&local, "127.0.0.1:0", remote_admin).await?;
         // Another user could relay to the node itself.
         expect_no_token(&local, "127.0.0.1:0", local_admin).await?;
+        expect_no_token(&local, &local_admin.replace("127.0.0.1", "127.0.0.2"), local_admin).await?;
+        let by_name = local_admin.replace("127.0.0.1", "localhost");
+        local.exec(&format!("nodes --admin {by_name}"), 0).await?;
 
         // This closes its stdin, which stops it, and the tunnel takes its port.
         node.wait().await?;
