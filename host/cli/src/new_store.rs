@@ -20,8 +20,8 @@ pub(crate) fn refuse_container_layer(flag: &str, url: &str) -> Result<(), Config
     Err(ConfigError(format!(
         "cannot create a store in {}: it is on the container's own file system, which the next deployment discards; \
          set {flag} to a bucket, a database, or a directory on a mounted volume. If the data may be lost, as in a \
-         development container, replace --single with `--auto-restore --node-id 1 --data ./headwater-data --auth \
-         required`",
+         development container, drop --single or HEADWATER_SINGLE, and pass `--auto-restore --node-id 1 --data \
+         ./headwater-data --auth required`. For a published port, also pass --listen :PORT and --advertise URL",
         store.display()
     )))
 }

@@ -92,6 +92,9 @@ pub fn switch(text: &str) -> Result<bool, &'static str> {
     }
 }
 
+const COMMENT_REMEDY: &str =
+    ". If ` #` starts a comment, remove that: in an env file, it is part of the value";
+
 /// Turns a directory path or libpq's keywords into a URL. Rejects credentials, and what a bucket would ignore.
 pub fn store_url(text: &str) -> Result<String> {
     if let Some(url) = headwater_node_store::postgres_url_of_keywords(text) {
@@ -101,7 +104,8 @@ pub fn store_url(text: &str) -> Result<String> {
     if !matches!(first, Some(Component::RootDir | Component::CurDir | Component::ParentDir)) {
         if let Err(error) = Store::reject_credentials(text) {
             // As the source, it keeps its type through clap.
-            return Err(anyhow::Error::new(error.clone()).context(error));
+            let comment = if text.contains(" #") { COMMENT_REMEDY } else { "" };
+            return Err(anyhow::Error::new(error.clone()).context(format!("{error}{comment}")));
         }
         // Taking `bucket/prefix` for a directory would bootstrap a separate cluster on each machine.
         ensure!(text.contains(':'), "`{text}` is ambiguous: expected ./path, /path or s3://bucket/prefix");
@@ -145,6 +149,13 @@ mod tests {
         }
         for text in ["", "memory", "bucket/prefix", "~/data"] {
             assert!(store_url(text).unwrap_err().to_string().contains("./path"), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_error_for_a_url_with_a_comment_names_it() {
+        for url in ["s3://bucket # production", "postgres://me@db/streams # production"] {
+            assert!(store_url(url).unwrap_err().to_string().contains("starts a comment"), "{url}");
         }
     }
 

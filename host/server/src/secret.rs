@@ -26,10 +26,14 @@ pub fn admin_token_file(data: &Path) -> PathBuf {
     data.join("admin-token")
 }
 
+/// Room for a private key with its certificates.
+const MAX_FILE_BYTES: usize = 1 << 20;
+
 /// Reads the file of a secret. The error does not quote a name that may be the secret itself.
 pub(crate) fn read_bytes(env: &Env, file: &Path) -> Result<Vec<u8>> {
-    match env.disk.read(file) {
-        Ok(bytes) => Ok(bytes),
+    match env.disk.read_up_to(file, MAX_FILE_BYTES) {
+        Ok(Some(bytes)) => Ok(bytes),
+        Ok(None) => bail!("cannot read {}: the file is too large for a secret", file.display()),
         Err(error) if is_in_directory(env, file) => bail!("cannot read {}: {error}", file.display()),
         Err(error) => bail!(
             "cannot read the file of a secret: {error}. The setting must be a path. Its value is not shown, \

@@ -100,8 +100,8 @@ pub(crate) async fn run(args: CopyArgs, env: Env) -> Result<Exit> {
 
     if run.progress.count(State::Skipped).get() > 0 {
         note!(
-            "skipped .index and .snapshots of Yjs documents, which refer to offsets of the source; .updates has every \
-             edit"
+            "skipped .index and .snapshots of Yjs documents, which refer to offsets of the source. A document is whole \
+             once its .updates is copied"
         );
     }
     note!("{}", run.progress.summary());
