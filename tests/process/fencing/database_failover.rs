@@ -119,7 +119,8 @@ impl Failover {
         node.start().await?;
         // This is another stream, to which the old offset is foreign.
         self.cluster.client().create(node.url("/new")).await?;
-        self.expect_reads([410, 410, 410, 400]).await
+        // After the restart, `/released` got new offsets, of which the replica knows nothing.
+        self.expect_reads([410, 400, 410, 400]).await
     }
 }
 
