@@ -40,7 +40,6 @@ mod settings;
 mod shared;
 mod target;
 mod upload;
-mod versions;
 
 pub use body::Body;
 pub(crate) use body::BoxError;

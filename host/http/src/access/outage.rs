@@ -3,7 +3,6 @@
 use crate::frontend::Frontend;
 use crate::shared::Shared;
 use headwater_node_env::BoxFuture;
-use headwater_node_metadata::version::V20;
 use headwater_node_peer::announce_outage;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,10 +43,6 @@ async fn report(shared: Arc<Shared>) {
 /// Any node may own the stream of a refused writer. Failures are ignored, because the next sample repeats the call.
 fn tell_other_nodes(shared: &Arc<Shared>) {
     let view = shared.log.view();
-    if view.version() < V20 {
-        return;
-    }
-
     for node in view.sessions().map(|live| live.session.node).filter(|node| *node != shared.node) {
         let shared = shared.clone();
         tokio::spawn(async move {

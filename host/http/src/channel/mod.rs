@@ -1,4 +1,4 @@
-//! Forwards small appends in batches, from cluster version 16. See `docs/design/requests.md`.
+//! Forwards small appends in batches. See `docs/design/requests.md`.
 //!
 //! A *channel* is one peer request with the method [`METHOD`]. Its body carries appends, and the body of its
 //! response carries their responses in the order in which they finish.

@@ -1,7 +1,7 @@
 //! Continues the response to a query with the appends that follow it, so that each needs no request.
 //!
 //! The body has the bytes of the query's result, and then a frame for each small append. Anything unusual ends it, and
-//! the next query continues from there. An owner of an earlier release sends no frame, which looks the same.
+//! the next query continues from there.
 
 use super::feed::KEEPALIVE_INTERVAL;
 use super::query::{Extent, Query};

@@ -18,8 +18,7 @@ pub(crate) struct Query {
     pub offsets: StreamId,
     #[serde(with = "Origin")]
     pub from: ReadFrom,
-    /// Approximate size of the result, which ends with an append. Below [`MAX_PIECE`] it is exact instead, unless the
-    /// owner runs release 0.1.5 or earlier.
+    /// Approximate size of the result, which ends with an append. Below [`MAX_PIECE`] it is exact instead.
     pub limit: u64,
     /// How long to wait for data after a position.
     pub wait: Duration,
@@ -27,7 +26,7 @@ pub(crate) struct Query {
     pub is_new: bool,
     /// Whether the readers' node checks credentials.
     pub is_authorized: bool,
-    /// Whether the response may continue with further appends. Release 0.1.5 and earlier ignore it.
+    /// Whether the response may continue with further appends.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub wants_pushes: bool,
 }
@@ -50,7 +49,6 @@ pub(crate) struct Extent {
     pub up_to_date: bool,
     pub eof: bool,
     pub expires_ms: Option<u64>,
-    /// From cluster version 20.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub close_reason: Option<CloseReason>,
 }

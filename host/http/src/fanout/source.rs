@@ -7,7 +7,6 @@ use crate::route::owner_of;
 use crate::shared::Shared;
 use futures_util::{StreamExt, stream};
 use headwater_node_env::{Backoff, BoxFuture, count};
-use headwater_node_metadata::version::V16;
 use headwater_node_metadata::{NodeId, Position, Session, StreamId};
 use headwater_node_protocol::limits::REQUEST_TIMEOUT;
 use headwater_node_stream::{Body, Log, ReadFrom, StreamError, should_reopen_here};
@@ -38,12 +37,12 @@ impl Source {
         wait: Duration,
         node: Option<NodeId>,
     ) -> BoxFuture<'_, ReadResult> {
-        self.run(self.query(from, limit, wait), node)
+        Box::pin(self.retry(self.query(from, limit, wait), node))
     }
 
     /// Like [`Source::read`], but the body may continue with pushed appends. The caller must take them promptly.
     pub(crate) fn follow(&self, from: ReadFrom, limit: u64, wait: Duration) -> BoxFuture<'_, ReadResult> {
-        self.run(Query { wants_pushes: true, ..self.query(from, limit, wait) }, None)
+        Box::pin(self.retry(Query { wants_pushes: true, ..self.query(from, limit, wait) }, None))
     }
 
     fn query(&self, from: ReadFrom, limit: u64, wait: Duration) -> Query {
@@ -56,13 +55,6 @@ impl Source {
             is_new: wait.is_zero(),
             is_authorized: self.shared.auth.is_some(),
             wants_pushes: false,
-        }
-    }
-
-    fn run(&self, query: Query, node: Option<NodeId>) -> BoxFuture<'_, ReadResult> {
-        match self.shared.log.view().version() >= V16 {
-            true => Box::pin(self.retry(query, node)),
-            false => Box::pin(query.run(&self.shared)),
         }
     }
 

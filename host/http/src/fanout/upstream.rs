@@ -1,4 +1,4 @@
-//! Sends a [`Query`] to another node, from cluster version 16.
+//! Sends a [`Query`] to another node.
 //!
 //! The query and its result are JSON in one header, and the response body is the stored bytes. Clients cannot send
 //! one, because their requests are forwarded only with the protocol's methods.

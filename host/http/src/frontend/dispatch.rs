@@ -14,7 +14,6 @@ use crate::route::{PolicyInput, Resends, Router};
 use headwater_node_auth::Permission;
 use headwater_node_env::{boxed, count};
 use headwater_node_metadata::canonical_name;
-use headwater_node_metadata::version::V20;
 use headwater_node_policy::Operation;
 use headwater_node_protocol::{headers, name};
 use http::{HeaderValue, Method, Response, request};
@@ -103,10 +102,6 @@ impl Frontend {
         }
 
         router.observation.set_kind(RequestKind::of(&router.request));
-        if let Some(header) = router.request.closing_header() {
-            let deadline = router.exchange.deadline();
-            boxed(|| self.shared.require_version(V20, header, deadline)).await?;
-        }
 
         let mut result = match ended {
             None => router.run().await,

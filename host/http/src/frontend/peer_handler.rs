@@ -7,9 +7,7 @@ use crate::frontend::{Frontend, starting};
 use crate::request::Sender;
 use crate::upload::Source;
 use headwater_node_env::{BoxFuture, count};
-use headwater_node_metadata::version::V16;
 use headwater_node_peer::ForwardBody;
-use headwater_node_protocol::headers::names;
 use headwater_node_subscriptions::WAKE_METHOD;
 use headwater_node_transport::{Service, Transport};
 use http::{Method, Request, Response};
@@ -33,7 +31,6 @@ pub fn register_frontend(transport: &Transport, frontend: Frontend) {
 impl Frontend {
     /// Handles a request that another node forwarded.
     pub fn serve_forward(&self, request: Request<Incoming>) -> BoxFuture<'_, Response<ForwardBody>> {
-        // Messages of version 16 are served at any version, because the sender may have learned it first.
         match request.method().as_str() {
             channel::METHOD => Box::pin(async { channel::serve(self.clone(), request.into_body()) }),
             upstream::METHOD => Box::pin(upstream::serve(&self.shared, request.into_parts().0.headers)),
@@ -43,7 +40,7 @@ impl Frontend {
 
     async fn respond_to_peer(&self, mut request: Request<Incoming>) -> Response<ForwardBody> {
         count(&self.shared.counters.relayed_here);
-        if self.is_wake_event(&request) {
+        if request.method() == WAKE_METHOD {
             *request.method_mut() = Method::POST;
             request.extensions_mut().insert(WakeEvent);
         }
@@ -56,14 +53,6 @@ impl Frontend {
             error
         };
         response.map(|body| body.map_err(ends).boxed_unsync())
-    }
-
-    /// Before version 16, a wake event is a POST without the deadline that every forwarded request has.
-    fn is_wake_event(&self, request: &Request<Incoming>) -> bool {
-        request.method() == WAKE_METHOD
-            || (request.method() == Method::POST
-                && !request.headers().contains_key(names::TIME_LEFT)
-                && self.shared.log.view().version() < V16)
     }
 
     /// Waits for all forwarded requests to finish.

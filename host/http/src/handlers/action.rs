@@ -14,7 +14,6 @@ use crate::route::{PolicyInput, Resends, forward};
 use crate::shared::Shared;
 use crate::target::Target;
 use headwater_node_auth::Permission;
-use headwater_node_metadata::version::{V15, V20};
 use headwater_node_metadata::{Position, canonical_name, has_dot_segment};
 use headwater_node_policy::{Operation, RequestSource};
 use headwater_node_protocol::headers::names;
@@ -77,7 +76,6 @@ pub(crate) async fn handle(
             return Err(Problem::bad("invalid-body", "a renewal stores nothing: send it without a body"));
         }
         input.admit_as(Operation::Append, &canonical, deadline).await?;
-        shared.require_version(V20, "`/__ds/renew`", deadline).await?;
         Action::Renew
     };
 
@@ -111,11 +109,7 @@ async fn attempt(
         Err(Failure::Problem(problem)) if problem.is_retryable() => return Err(problem),
         Err(Failure::Problem(problem)) => Err(problem),
         Err(Failure::Moved(owner)) if owner != shared.node && input.sender == Sender::Client => {
-            if etag::requires_tail(&head.headers) {
-                shared.require_release(owner, V20, "`If-Match` on a trim")?;
-            }
-            let client = input.client().filter(|_| shared.log.view().version() >= V15);
-            return forward(shared, owner, head, exchange, id, client, None).await;
+            return forward(shared, owner, head, exchange, id, input.client(), None).await;
         }
         Err(Failure::Moved(_)) => {
             return Err(Problem::no_owner("the stream moved or changed during the request"));

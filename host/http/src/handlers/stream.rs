@@ -17,7 +17,6 @@ use crate::target::Target;
 use crate::upload::KeepAlive;
 use futures_util::future::Either;
 use headwater_node_metadata::decision::PlacementCause;
-use headwater_node_metadata::version::V22;
 use headwater_node_metadata::{CloseOptions, CloseReason, Digest, NodeId, Position, Retention, StreamId};
 use headwater_node_protocol::headers::{self, BadHeader, Fork, names};
 use headwater_node_protocol::history::History;
@@ -239,10 +238,7 @@ impl Handler<'_> {
             None => self.shared.log.view().node(self.shared.node)?.live.as_ref()?.info.address.clone(),
         };
         let name = spelling::effective_name(&self.shared.log.view(), self.head.uri.path()).ok()?;
-        // At version 14, escaping a control character would name another stream.
-        HeaderValue::try_from(format!("{address}{name}").into_bytes())
-            .ok()
-            .filter(|_| !name.contains(char::is_control))
+        HeaderValue::try_from(format!("{address}{name}")).ok()
     }
 
     /// GET.
@@ -467,14 +463,10 @@ impl Handler<'_> {
         data::describe(info, lineage, response);
         data::add_close_reason(reason, response);
 
-        let view = self.shared.log.view();
-        if let Some(seconds) = view.close_after(info.id) {
+        if let Some(seconds) = self.shared.log.view().close_after(info.id) {
             response.headers_mut().insert(names::CLOSE_AFTER, seconds.into());
         }
-        // An owner of an earlier release would refuse every request with the tag.
-        if view.version() >= V22 {
-            response.headers_mut().insert(names::STREAM_TAG, etag::of_stream(lineage, info.id));
-        }
+        response.headers_mut().insert(names::STREAM_TAG, etag::of_stream(lineage, info.id));
     }
 
     /// Whether the lookup is stale: the stream was re-created, or data loss changed its offsets.

@@ -5,7 +5,7 @@ pub(crate) mod spelling;
 pub(crate) mod user_agent;
 
 use crate::error::Problem;
-use headwater_node_metadata::{CloseAfter, CloseOptions};
+use headwater_node_metadata::CloseOptions;
 use headwater_node_policy::Operation;
 use headwater_node_protocol::headers::{self, Fork, names};
 use headwater_node_protocol::history::{self, History};
@@ -35,15 +35,6 @@ pub(crate) struct StreamRequest {
 }
 
 impl StreamRequest {
-    /// The header that sets a close timer or a close reason, if there is one.
-    pub(crate) fn closing_header(&self) -> Option<&'static str> {
-        match self.closing {
-            CloseOptions { after: CloseAfter::Seconds(_), .. } => Some("`Headwater-Close-After`"),
-            CloseOptions { reason: Some(_), .. } => Some("`Headwater-Close-Reason`"),
-            _ => None,
-        }
-    }
-
     /// Whether the client could not tell if the request took effect twice.
     pub(crate) fn is_repeatable(&self, head: &request::Parts, present: Present) -> bool {
         match self.operation {

@@ -1,7 +1,6 @@
 //! Handles request paths that are not in canonical form. Pure.
 
 use crate::error::Problem;
-use headwater_node_metadata::version::V15;
 use headwater_node_metadata::{View, canonical_name};
 use http::Uri;
 use percent_encoding::{CONTROLS, percent_decode_str, utf8_percent_encode};
@@ -11,7 +10,7 @@ use std::borrow::Cow;
 pub(crate) fn effective_name<'p>(view: &View, path: &'p str) -> Result<Cow<'p, str>, Problem> {
     let canonical = canonical_name(path);
     let is_stored = || view.stream_by_name(path).is_some_and(|stream| &*stream.name == path);
-    if canonical == path || view.version() < V15 || is_stored() {
+    if canonical == path || is_stored() {
         return Ok(path.into());
     }
     if is_ambiguous(path) { Err(Problem::ambiguous_path()) } else { Ok(canonical) }

@@ -12,7 +12,6 @@ use crate::shared::Shared;
 use crate::upload::KeepAlive;
 use headwater_node_env::boxed;
 use headwater_node_metadata::NodeId;
-use headwater_node_metadata::version::V16;
 use headwater_node_protocol::fields;
 use headwater_node_protocol::headers::names;
 use headwater_node_traces::RequestSpan;
@@ -41,8 +40,8 @@ pub(crate) async fn forward(
     let is_small = head.method == Method::POST
         && !exchange.upload.is_held_back()
         && exchange.body_fits(channel::MAX_BODY);
-    let batched = is_small.then(|| shared.log.view()).filter(|view| view.version() >= V16);
-    if let Some(owner) = batched.and_then(|view| view.session_of(node)) {
+    let owner = if is_small { shared.log.view().session_of(node) } else { None };
+    if let Some(owner) = owner {
         let body = exchange.buffer_body(keep_alive).await?;
         let added = Added::new(shared, head, exchange, request_id, client, span);
         let target = head.uri.path_and_query().map_or("/", |target| target.as_str());

@@ -8,7 +8,6 @@ use crate::handlers::stream::{Failure, Handler};
 use crate::response;
 use crate::target::Target;
 use headwater_node_metadata::NodeId;
-use headwater_node_metadata::version::V16;
 use headwater_node_protocol::headers::{self, names};
 use headwater_node_protocol::offset::{self, Offset};
 use headwater_node_protocol::query::Live;
@@ -25,10 +24,7 @@ impl Router<'_> {
 
         let shared = self.shared;
         let head = self.head;
-        let target = {
-            let view = shared.log.view();
-            Target::find(&view, head.uri.path()).filter(|_| view.version() >= V16)?
-        };
+        let target = Target::find(&shared.log.view(), head.uri.path())?;
 
         if self.request.history.is_some() {
             let response = self.ask_for_start(owner).await;

@@ -6,7 +6,6 @@ use crate::body::Body;
 use crate::conn::chunked;
 use crate::counters::Gauge;
 use crate::error::{OWNER_UNREACHABLE, Problem, RETRY_AFTER};
-use crate::etag;
 use crate::observation::Handling;
 use crate::request::spelling;
 use crate::request::user_agent::{self, FOLLOW_REDIRECTS};
@@ -14,7 +13,6 @@ use crate::request::{Sender, is_event_source};
 use crate::settings::Routing;
 use crate::upload::Upload;
 use headwater_node_env::{add, boxed, count};
-use headwater_node_metadata::version::{V15, V16, V19, V20};
 use headwater_node_metadata::{Effective, NodeId, StreamEpoch, StreamId, View};
 use headwater_node_policy::{Action, Decision, Operation, RequestSource};
 use headwater_node_protocol::headers;
@@ -96,9 +94,6 @@ impl Router<'_> {
         if self.shared.log.view().session_of(owner).is_none() {
             return Err(Problem::no_owner("stream owner is not registered"));
         }
-        if let Some((feature, since)) = self.newest_feature() {
-            self.shared.require_release(owner, since, feature)?;
-        }
         Ok(())
     }
 
@@ -113,20 +108,6 @@ impl Router<'_> {
             || self.may_lose_access(view)
             // The client would take the owner's 204 for a duplicate that it did not send.
             || self.resends.may_have_applied()
-    }
-
-    /// The part of the request that an earlier release would silently ignore, and the version that has added it.
-    fn newest_feature(&self) -> Option<(&'static str, u32)> {
-        let headers = &self.head.headers;
-        match self.request.operation {
-            Operation::Append if etag::requires_tail(headers) => Some(("`If-Match`", V19)),
-            Operation::Delete if etag::requires_tail(headers) => Some(("`If-Match` on a delete", V20)),
-            Operation::Create if headers.contains_key(header::IF_MATCH) => {
-                Some(("`If-Match` on a create", V20))
-            }
-            _ if self.request.history.is_some() => Some(("`tail`, `since` and `before`", V16)),
-            _ => None,
-        }
     }
 
     fn announcement(&self, stream: Option<StreamId>, owner: NodeId) -> Announcement {
@@ -181,8 +162,8 @@ impl Router<'_> {
             return Err(Problem::unavailable(OWNER_UNREACHABLE, RETRY_AFTER).with_setback(setback));
         }
 
-        // The owner applies the policy again. Version 14 has no policy that needs the address.
-        let client = self.input.client().filter(|_| self.shared.log.view().version() >= V15);
+        // The owner applies the policy again.
+        let client = self.input.client();
         let span = self.observation.span.as_deref();
         forward::forward(self.shared, owner, head, self.exchange, self.id, client, span).await
     }

@@ -3,7 +3,6 @@
 use crate::route::{CLIENT, owner_of, passed_on, requested_host};
 use crate::shared::Shared;
 use bytes::Bytes;
-use headwater_node_metadata::version::V20;
 use headwater_node_metadata::{Expiry, NodeId};
 use headwater_node_protocol::appends::ENTRY_HEADERS;
 use headwater_node_protocol::headers::names;
@@ -32,7 +31,7 @@ impl KeepAlive<'_> {
             let view = shared.log.view();
             let Some(stream) = view.stream_by_name(self.head.uri.path()) else { return };
             let can_end = view.close_after(stream.id).is_some() || matches!(stream.expiry, Expiry::Ttl(_));
-            if !can_end || view.version() < V20 {
+            if !can_end {
                 return;
             }
             (stream.id, owner_of(&view, stream.id))

@@ -166,10 +166,6 @@ impl Reserved<'_> {
                 Err(Error::new(StatusCode::PAYLOAD_TOO_LARGE, "INVALID_REQUEST", text))
             }
             false => {
-                if method == Method::PATCH {
-                    let feature = "changing a subscription";
-                    self.shared.require_version(version::V21, feature, exchange.deadline()).await?;
-                }
                 self.authorize_wake_stream(exchange, &resource, &body).await?;
                 self.shared.with_deadline(exchange.deadline(), self.serve_archived(resource, &body)).await?
             }
