@@ -66,7 +66,7 @@ headwater_node_env::counters! {
         sent_away,
         /// Browser EventSource requests told to reconnect instead of receiving an error.
         put_off,
-        /// Forwarded SSE responses ended cleanly after the owner disappeared.
+        /// SSE responses ended cleanly because the stream's owner stayed unavailable.
         mended,
     }
 }

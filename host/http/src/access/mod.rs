@@ -10,7 +10,7 @@ mod response;
 
 pub(crate) use credential::Credential;
 pub(crate) use refusal::{record_denial, record_refused_worker};
-pub(crate) use response::{completes_events, pace_uncompressed, protect};
+pub(crate) use response::{pace_uncompressed, protect};
 
 use crate::body::Body;
 use crate::error::Problem;

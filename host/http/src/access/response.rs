@@ -126,7 +126,7 @@ impl http_body::Body for ProtectedBody {
 }
 
 /// Whether a frame ends with a whole event other than `data`, which needs its `control` event.
-pub(crate) fn completes_events(frame: &[u8]) -> bool {
+fn completes_events(frame: &[u8]) -> bool {
     let Some(events) = frame.strip_suffix(b"\n\n") else { return false };
     let last = memchr::memmem::rfind(events, b"\n\n").map_or(events, |at| &events[at + 2..]);
     last == b":" || last.starts_with(b"event: control\n") || last.starts_with(b"retry:")

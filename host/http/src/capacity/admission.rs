@@ -11,6 +11,7 @@ use crate::error::{Problem, RETRY_AFTER};
 use crate::route::PolicyInput;
 use crate::shared::Shared;
 use futures_util::future::OptionFuture;
+use headwater_node_protocol::headers::names;
 use headwater_node_stream::quota::ReaderSlot;
 use http::Version;
 use std::sync::atomic::Ordering::Relaxed;
@@ -106,8 +107,14 @@ impl Shared {
                 && crowded.is_none()
                 && self.has_memory_for(self.counters.live_readers.load(Relaxed))
                 && shares.total() < self.settings.max_live / 2;
+            // A relay gives up its place at once, so only this bounds those that are let in here.
+            let is_excess_relay = input.head.headers.contains_key(names::START_ONLY)
+                && self.counters.live_readers.load(Relaxed) >= self.settings.max_live.saturating_mul(3) / 2;
             self.admission.refused_reader.record(limit, &self.env);
-            if self.auth.is_none() || !(is_full_of_relays || shares.make_room(holder, crowded.is_some())) {
+            if self.auth.is_none()
+                || is_excess_relay
+                || !(is_full_of_relays || shares.make_room(holder, crowded.is_some()))
+            {
                 return Err(Problem::unavailable(limit.detail(), RETRY_AFTER));
             }
         }

@@ -24,7 +24,7 @@ pub(crate) struct Query {
     pub wait: Duration,
     /// Whether it is subject to the owner's limits on new readers.
     pub is_new: bool,
-    /// Whether the readers' node checks credentials.
+    /// Whether the readers' credentials were checked.
     pub is_authorized: bool,
     /// Whether the response may continue with further appends.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -131,6 +131,8 @@ pub(crate) struct Reader {
     next_lone_feed: Option<Duration>,
     /// Whether it has reached a tail that was confirmed after it arrived.
     pub is_confirmed: bool,
+    /// See [`Source::is_accepted`]. It covers no wait for appends, which could outlast the token.
+    pub is_accepted: bool,
     _counted: Option<CountedReader>,
 }
 
@@ -152,7 +154,7 @@ impl Reader {
         let mut streams = shared.audiences.streams.lock();
         let audience = streams.get(&(id, offsets)).and_then(Weak::upgrade).unwrap_or_else(|| {
             let audience = Arc::new(Audience {
-                source: Source { shared: shared.clone(), id, offsets },
+                source: Source { shared: shared.clone(), id, offsets, is_accepted: false },
                 content_type: target.content_type.clone(),
                 close_reason: OnceLock::new(),
                 readers: AtomicUsize::new(0),
@@ -171,6 +173,7 @@ impl Reader {
             attachment: None,
             next_lone_feed: None,
             is_confirmed: false,
+            is_accepted: false,
             _counted: counted,
         }
     }
@@ -336,7 +339,8 @@ impl Reader {
         wait: Duration,
         node: Option<NodeId>,
     ) -> Result<(Extent, Read), ReadError> {
-        let source = &self.audience.source;
+        let source =
+            Source { is_accepted: self.is_accepted && wait.is_zero(), ..self.audience.source.clone() };
         let (extent, body) = source.read(from, limit, wait, node).await?;
         Ok((extent, self.result(extent, source.resumable(extent, body))))
     }

@@ -26,6 +26,8 @@ pub(crate) struct Source {
     pub shared: Arc<Shared>,
     pub id: StreamId,
     pub offsets: StreamId,
+    /// Whether the owner has just accepted the client's own request, and so has checked its token and made room.
+    pub is_accepted: bool,
 }
 
 impl Source {
@@ -52,8 +54,8 @@ impl Source {
             from,
             limit,
             wait,
-            is_new: wait.is_zero(),
-            is_authorized: self.shared.auth.is_some(),
+            is_new: wait.is_zero() && !self.is_accepted,
+            is_authorized: self.shared.auth.is_some() || self.is_accepted,
             wants_pushes: false,
         }
     }

@@ -4,7 +4,6 @@ mod archive;
 mod call;
 mod client_address;
 mod forward;
-mod forward_sse;
 mod input;
 mod local;
 mod redirect;

@@ -4,6 +4,7 @@ use crate::body::Body;
 use crate::response;
 use headwater_node_metadata::{Digest, NodeId};
 use headwater_node_protocol::headers::names;
+use headwater_node_protocol::hex;
 use http::{HeaderValue, Response, StatusCode, header};
 
 /// The redirect to `owner`, reached at `address`; `None` when the two do not make a header value.
@@ -37,11 +38,8 @@ fn short(policy: Option<Digest>) -> HeaderValue {
     let Some(Digest(bytes)) = policy.filter(|policy| *policy != Digest::BUILTIN) else {
         return HeaderValue::from_static("native-rule");
     };
-    let hex: [u8; 12] = std::array::from_fn(|at| {
-        let digit = if at % 2 == 0 { bytes[at / 2] >> 4 } else { bytes[at / 2] & 0xf };
-        b"0123456789abcdef"[usize::from(digit)]
-    });
-    HeaderValue::from_bytes(&hex).expect("hex digits are a header value")
+    let first = bytes[..6].iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
+    HeaderValue::from_bytes(&hex::digits::<12>(first)).expect("hex digits are a header value")
 }
 
 #[cfg(test)]

@@ -1,40 +1,71 @@
 //! Serves a live read of another node's stream here, so that all its readers share their reads of the owner.
+//!
+//! Some requests need the owner's judgement. A long-poll is then forwarded. Events never are: the owner only accepts or
+//! refuses the request.
 
 use super::Router;
 use crate::body::Body;
+use crate::conn::chunked;
 use crate::counters::Gauge;
 use crate::error::Problem;
+use crate::fanout::Reader;
 use crate::handlers::stream::{Failure, Handler};
 use crate::response;
 use crate::target::Target;
-use headwater_node_metadata::NodeId;
+use headwater_node_metadata::{NodeId, StreamId};
 use headwater_node_protocol::headers::{self, names};
 use headwater_node_protocol::offset::{self, Offset};
-use headwater_node_protocol::query::Live;
+use headwater_node_protocol::query::Query;
 use http::{Response, StatusCode};
 
+type Outcome = Result<Response<Body>, Problem>;
+
 impl Router<'_> {
-    /// Returns `None` if the request must be forwarded instead.
-    pub(super) async fn relay(&mut self, owner: NodeId) -> Option<Result<Response<Body>, Problem>> {
-        // A long-poll's history is one response, and the client's next request has an offset.
-        let mut query = self.request.query;
-        if self.request.history.is_some() && query.live != Live::Sse {
-            return None;
+    pub(super) async fn relay_long_poll(&mut self, stream: Option<StreamId>, owner: NodeId) -> Outcome {
+        // Its history is one response, and the client's next request has an offset.
+        if self.request.history.is_none()
+            && let Some(outcome) = self.try_relay(owner, self.request.query, false).await
+        {
+            return outcome;
         }
 
+        self.count_sent(stream, owner, 0);
+        let _waiting = Gauge::new(&self.shared.counters, |c| &c.live_readers);
+        self.forward(self.head, owner).await
+    }
+
+    pub(super) async fn relay_events(&mut self, owner: NodeId) -> Outcome {
+        let mut query = self.request.query;
+        if self.request.history.is_none()
+            && let Some(outcome) = self.try_relay(owner, query, false).await
+        {
+            return outcome;
+        }
+
+        // In a block, so that any events of the owner end before the relay begins.
+        {
+            let response = self.ask_for_start(owner).await?;
+            if let Some(start) = start_of(&response) {
+                query.offset = start;
+            } else if !has_events(&response) {
+                return Ok(response);
+            }
+        }
+
+        // If this view is behind, or a trim or a move has come between, the request is routed again.
+        let outcome = self.try_relay(owner, query, true).await;
+        outcome.unwrap_or_else(|| Err(Problem::no_owner("the stream moved or changed during the request")))
+    }
+
+    /// Returns `None` if the owner must see the request. `is_accepted` says that it has just done so.
+    async fn try_relay(&mut self, owner: NodeId, query: Query, is_accepted: bool) -> Option<Outcome> {
         let shared = self.shared;
         let head = self.head;
         let target = Target::find(&shared.log.view(), head.uri.path())?;
 
-        if self.request.history.is_some() {
-            let response = self.ask_for_start(owner).await;
-            let Some(start) = response.as_ref().ok().and_then(start_of) else { return Some(response) };
-            query.offset = start;
-        }
-
         // Only the owner can tell a wrong offset from one that is newer than this view.
         let is_foreign =
-            |offset| matches!(offset, Offset::Token(it) if it.position(&target.lineage).is_err());
+            |offset| matches!(offset, Offset::Token(token) if token.position(&target.lineage).is_err());
         let resumed = headers::last_event_id(&head.headers).ok()?;
         if is_foreign(query.offset) || resumed.is_some_and(is_foreign) {
             return None;
@@ -43,7 +74,10 @@ impl Router<'_> {
         let streams = shared.streams.load_full()?;
         let handler = Handler { shared, streams: &streams, head, deadline: self.exchange.deadline() };
         let history = self.request.history.as_deref();
-        match handler.tail(self.exchange, query, history, &target, Some(owner)).await {
+        let mut reader = Reader::new(shared, &target);
+        reader.is_accepted = is_accepted;
+
+        match handler.tail(self.exchange, query, history, &target, Some((reader, owner))).await {
             Ok(response) => Some(Ok(response)),
             // A trim has overtaken the start, which the owner then resolves again.
             Err(Failure::Problem(problem)) if history.is_some() && problem.status() == StatusCode::GONE => {
@@ -54,8 +88,9 @@ impl Router<'_> {
         }
     }
 
-    /// Forwards the request for the sake of its `Stream-Offset`. The owner needs the credential to meter its scan.
-    async fn ask_for_start(&mut self, owner: NodeId) -> Result<Response<Body>, Problem> {
+    /// Forwards the request with its credential. The owner refuses it, or accepts it by sending the start of its
+    /// history, or else by beginning its events.
+    async fn ask_for_start(&mut self, owner: NodeId) -> Outcome {
         let mut head = self.head.clone();
         head.headers.insert(names::START_ONLY, response::TRUE);
 
@@ -64,7 +99,12 @@ impl Router<'_> {
     }
 }
 
-/// Where the history in a response begins. `None` if the owner has refused the read, or told the client to reconnect.
+/// Where the history in a response begins.
 fn start_of(response: &Response<Body>) -> Option<Offset> {
     offset::parse(response.headers().get(names::OFFSET)?.to_str().ok()?).ok()
+}
+
+/// A 200 with a length only tells the client to reconnect.
+fn has_events(response: &Response<Body>) -> bool {
+    response.status() == StatusCode::OK && !chunked::has_length(response)
 }

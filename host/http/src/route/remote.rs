@@ -3,8 +3,6 @@
 use super::validate::Route;
 use super::{Router, Setback, forward, redirect};
 use crate::body::Body;
-use crate::conn::chunked;
-use crate::counters::Gauge;
 use crate::error::{OWNER_UNREACHABLE, Problem, RETRY_AFTER};
 use crate::observation::Handling;
 use crate::request::spelling;
@@ -18,7 +16,7 @@ use headwater_node_policy::{Action, Decision, Operation, RequestSource};
 use headwater_node_protocol::headers;
 use headwater_node_protocol::limits::REQUEST_TIMEOUT;
 use headwater_node_protocol::query::Live;
-use http::{HeaderMap, Response, StatusCode, header, request};
+use http::{HeaderMap, Response, header, request};
 use std::time::Duration;
 
 /// Nothing is forwarded to an owner that has been unreachable for this long.
@@ -138,7 +136,7 @@ impl Router<'_> {
     }
 
     /// The owner counts what it serves, but only this node knows that the client came here.
-    fn count_sent(&self, stream: Option<StreamId>, owner: NodeId, length: u64) {
+    pub(super) fn count_sent(&self, stream: Option<StreamId>, owner: NodeId, length: u64) {
         let streams = self.shared.streams.load();
         let (Some(stream), Some(streams)) = (stream, streams.as_deref()) else { return };
         match self.request.operation {
@@ -175,20 +173,10 @@ impl Router<'_> {
     ) -> Result<Response<Body>, Problem> {
         let interrupted = self.shared.interruption(self.exchange.reader.as_deref());
         let response = async {
-            if let Some(response) = self.relay(owner).await {
-                return response;
+            match self.request.query.live {
+                Live::Sse => self.relay_events(owner).await,
+                _ => self.relay_long_poll(stream, owner).await,
             }
-            self.count_sent(stream, owner, 0);
-            // Counts a long-poll. An SSE response counts itself from its headers on.
-            let _waiting = Gauge::new(&self.shared.counters, |c| &c.live_readers);
-            let mut response = self.forward(self.head, owner).await?;
-
-            let is_sse = self.request.query.live == Live::Sse && response.status() == StatusCode::OK;
-            if is_sse && !chunked::has_length(&response) {
-                let events = std::mem::replace(response.body_mut(), Body::Empty);
-                *response.body_mut() = self.pass_on(events)?;
-            }
-            Ok(response)
         };
 
         tokio::select! {

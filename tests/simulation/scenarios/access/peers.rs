@@ -1,4 +1,4 @@
-//! What an owner checks of the appends that other nodes send.
+//! What an owner checks of the requests that other nodes send.
 
 use super::{ADMIN_TOKEN, ENTRY, OWNER};
 use crate::harness::{BINARY, Cluster, sleep_ms, until};
@@ -17,18 +17,42 @@ async fn send_bare(cluster: &Cluster, method: &str) -> Result<u16> {
     Ok(cluster.forward(ENTRY, OWNER, request).await?.status().as_u16())
 }
 
+async fn restart_entry_without_auth(cluster: &mut Cluster) -> Result<()> {
+    cluster.kill(ENTRY);
+    cluster.flags.clear();
+    let mut config = cluster.config(ENTRY);
+    config.client.routing = Routing::Forward;
+    cluster.try_start(config).await?;
+    cluster.wait_until_serving(ENTRY).await;
+    Ok(())
+}
+
+#[test]
+fn the_owner_checks_the_token_of_each_sse_response() {
+    scenario(async |cluster| {
+        cluster.start_secured(&[]).await?;
+        let root = cluster.open_secured(&["/s"]).await?.text;
+        restart_entry_without_auth(cluster).await?;
+
+        // The entry cannot tell when the token ends, so the response ends with the data that was there.
+        let target = "/s?offset=-1&live=sse";
+        let begun = tokio::time::Instant::now();
+        let events = cluster.call(ENTRY, &root, "GET", target, "").await?.expect(200)?.text();
+        ensure!(events.contains("event: data") && events.contains("upToDate"), "{events}");
+        ensure!(begun.elapsed().as_secs() < 1, "took {:?}", begun.elapsed());
+
+        cluster.call(ENTRY, "", "GET", target, "").await?.expect(401)?;
+        Ok(())
+    });
+}
+
 #[test]
 fn the_owner_checks_the_token_of_each_append_in_a_batch() {
     scenario(async |cluster| {
         cluster.start_secured(&[]).await?;
         let root = cluster.open_secured(&["/s"]).await?.text;
         let reader = cluster.token("/", &["read"]).await?.text;
-        cluster.kill(ENTRY);
-        cluster.flags.clear();
-        let mut config = cluster.config(ENTRY);
-        config.client.routing = Routing::Forward;
-        cluster.try_start(config).await?;
-        cluster.wait_until_serving(ENTRY).await;
+        restart_entry_without_auth(cluster).await?;
         for (token, status) in [(&*root, 204), ("", 401), ("nonsense", 401), (&*reader, 403), (&*root, 204)] {
             cluster.call(ENTRY, token, "POST", "/s", "x").await?.expect(status)?;
         }

@@ -145,6 +145,36 @@ fn a_token_that_holds_all_live_readers_yields_its_excess() {
 }
 
 #[test]
+fn a_full_owner_makes_room_for_a_reader_of_another_node() {
+    scenario(async |cluster| {
+        start_with_tokens(cluster, None).await?;
+        let greedy = Tenant::new(cluster, "/", None).await?;
+        let mut held = greedy.read_greedily(cluster, OWNER, SSE, 503).await?;
+        assert_eq!(greedy.connect(cluster, ENTRY, SSE).await?.head().await?.status, 503);
+
+        let other = Tenant::new(cluster, "/", None).await?;
+        let mut reader = other.connect(cluster, ENTRY, SSE).await?;
+        assert_eq!(reader.head().await?.status, 200);
+        while !held[0].chunk().await?.is_empty() {}
+
+        other
+            .client
+            .post(url(OWNER, "/s"))
+            .content_type("text/plain")
+            .body("next")
+            .send()
+            .await?
+            .expect(204)?;
+        let mut events = Vec::new();
+        while !String::from_utf8_lossy(&events).contains("data:next") {
+            events.extend(reader.chunk().await?);
+        }
+        assert_eq!(live_readers(cluster, OWNER), 6);
+        Ok(())
+    });
+}
+
+#[test]
 fn a_displaced_long_poll_frees_its_connection_and_keeps_its_offset() {
     scenario(async |cluster| {
         start_with_tokens(cluster, Some(8)).await?;

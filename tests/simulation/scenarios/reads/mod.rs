@@ -5,4 +5,5 @@ mod catch_up;
 mod compression;
 mod fan_out;
 mod history;
+mod relay_starts;
 mod relays;

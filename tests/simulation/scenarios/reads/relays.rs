@@ -1,7 +1,7 @@
 //! Live readers on nodes that do not own their stream.
 
 use super::fan_out::{Reader, expect_text, open_text_stream};
-use crate::harness::{CLIENT_PORT, Cluster, NODES, machine, sleep_ms, until, url};
+use crate::harness::{CLIENT_PORT, Cluster, machine, sleep_ms, until, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
@@ -209,6 +209,7 @@ fn a_reader_of_history_is_relayed_and_outlives_the_owner() {
     });
 }
 
+/// Cases: RTE-08.
 #[test]
 fn readers_end_cleanly_after_a_deadline_without_an_owner() {
     scenario(async |cluster| {
@@ -223,6 +224,7 @@ fn readers_end_cleanly_after_a_deadline_without_an_owner() {
             ensure!(reader.next().await?.is_none());
             ensure!((9..12).contains(&begun.elapsed().as_secs()), "ended after {:?}", begun.elapsed());
         }
+        assert_eq!(cluster.parts(3).frontend.counters().mended, 3);
         Ok(())
     });
 }
@@ -401,49 +403,38 @@ fn a_node_without_authentication_cannot_relay_from_one_with_it() {
     });
 }
 
-/// Cases: RTE-08.
+/// Connects to node 3, and stops reading inside an event of 8 MiB. Returns the reader and that event's data.
+async fn stall_inside_an_event(cluster: &Cluster) -> Result<(Reader, String)> {
+    let message = format!("\"{}\"", "m".repeat(8 << 20));
+    let client = cluster.client();
+    client.put(url(1, "/json")).content_type("application/json").create().await?;
+    let append = client.post(url(1, "/json")).content_type("application/json").body(message.clone());
+    append.send().await?.expect(204)?;
+    cluster.move_stream("/json", 1).await?;
+
+    let socket = cluster.socket(3, CLIENT_PORT).await?;
+    let reader = Events::over(socket, "/json?offset=-1&live=sse").await?;
+    sleep_ms(1_000).await;
+    Ok((reader, format!("[{message}]")))
+}
+
 #[test]
-fn before_version_16_each_reader_is_forwarded_and_ends_with_its_owner() {
+fn an_event_continues_from_the_next_owner() {
     scenario(async |cluster| {
-        cluster.fail_point(1, "raft.bootstrap.v14", "error");
         start(cluster).await?;
-        let mut readers = connect(cluster).await?;
-        deliver(cluster, &mut readers, "one").await?;
-        cluster.move_stream("/a", 2).await?;
-        for reader in &mut readers {
-            ensure!(reader.next().await?.is_none());
-        }
-        cluster.move_stream("/a", 1).await?;
-        let mut reader = cluster.tail_events(3, SSE).await?;
-        ensure!(NODES.iter().all(|node| cluster.parts(*node).frontend.fanout_counters().peer_reads == 0));
+        let (mut reader, data) = stall_inside_an_event(cluster).await?;
         cluster.kill(1);
-        ensure!(reader.next().await?.is_none());
-        ensure!(cluster.parts(3).frontend.counters().mended == 1);
-        Ok(())
+        expect_text(&mut reader, &data).await
     });
 }
 
 #[test]
-fn a_forwarded_reader_gets_an_error_if_its_owner_fails_inside_an_event() {
+fn a_reader_gets_an_error_if_no_owner_can_complete_its_event() {
     scenario(async |cluster| {
-        cluster.fail_point(1, "raft.bootstrap.v14", "error");
         start(cluster).await?;
-        let message = format!("\"{}\"", "m".repeat(8 << 20));
-        let client = cluster.client();
-        client.put(url(1, "/json")).content_type("application/json").create().await?;
-        client
-            .post(url(1, "/json"))
-            .content_type("application/json")
-            .body(message)
-            .send()
-            .await?
-            .expect(204)?;
-        cluster.move_stream("/json", 1).await?;
-
-        let socket = cluster.socket(3, CLIENT_PORT).await?;
-        let mut reader = Events::over(socket, "/json?offset=-1&live=sse").await?;
-        sleep_ms(1_000).await;
+        let (mut reader, _) = stall_inside_an_event(cluster).await?;
         cluster.kill(1);
+        cluster.kill(2);
         ensure!(reader.next().await.is_err() && !reader.has_ended(), "the cut looks like an end");
         Ok(())
     });

@@ -40,18 +40,18 @@ enum Origin {
 }
 
 impl Handler<'_> {
-    /// GET with `live`. With an `owner`, this node relays the stream, and any `history` begins at the query's offset.
+    /// GET with `live`. If the stream is `relayed` from its owner, any `history` begins at the query's offset.
     pub(crate) async fn tail(
         &self,
         exchange: &mut Exchange,
         query: Query,
         history: Option<&History>,
         target: &Target,
-        owner: Option<NodeId>,
+        relayed: Option<(Reader, NodeId)>,
     ) -> Result<Response<Body>, Failure> {
         let from = self.begin(query.offset, target).await?;
-        let origin = match (owner, history) {
-            (Some(owner), _) => Origin::Remote(Reader::new(self.shared, target), owner),
+        let origin = match (relayed, history) {
+            (Some((reader, owner)), _) => Origin::Remote(reader, owner),
             (None, Some(history)) => Origin::History(Box::new(self.select(from, history, target).await?)),
             (None, None) => Origin::Local,
         };

@@ -323,6 +323,9 @@ impl Follower {
             // Deleted, trimmed or without an owner: the client finds out when it reconnects.
             Err(error) => {
                 tracing::debug!(?error, "live read ended");
+                if matches!(error, ReadError::Unavailable(_)) {
+                    count(&self.shared.counters.mended);
+                }
                 Box::pin(self.shared.sent_away()).await;
                 None
             }
