@@ -1,6 +1,5 @@
 //! Restricts which web pages may read responses.
 
-use crate::request::present::Present;
 use crate::settings::Settings;
 use headwater_node_auth::local::is_local_host;
 use headwater_node_protocol::forwarded::bare_host;
@@ -43,12 +42,12 @@ pub(crate) enum Pages {
 }
 
 impl Pages {
-    pub(crate) fn of(settings: &Settings, request: &HeaderMap, present: Present) -> Pages {
+    pub(crate) fn of(settings: &Settings, request: &HeaderMap, has_origin: bool) -> Pages {
         if settings.cors_origins.is_none() {
             return Pages::Any;
         }
 
-        let origin = present.origin.then(|| request.get(header::ORIGIN)).flatten();
+        let origin = if has_origin { request.get(header::ORIGIN) } else { None };
         Pages::Only(origin.filter(|origin| is_allowed(settings, origin)).cloned())
     }
 }

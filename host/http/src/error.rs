@@ -4,11 +4,9 @@
 //! a 502, the outcome of an append is unknown.
 
 use crate::body::Body;
-use crate::conn::rejection;
 use crate::etag;
 use crate::response;
-use crate::route::Setback;
-use bytes::Bytes;
+use crate::setback::Setback;
 use headwater_node_auth::Denial;
 use headwater_node_metadata::Position;
 use headwater_node_protocol::headers::{BadHeader, names};
@@ -149,11 +147,6 @@ impl Problem {
     /// An append that may have been stored. Has no `Retry-After`, since only producers can retry safely.
     pub(crate) fn outcome_unknown(detail: impl Into<Cow<'static, str>>) -> Problem {
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, OUTCOME_UNKNOWN, detail)
-    }
-
-    /// A request that hyper could not parse.
-    pub(crate) fn unreadable(status: StatusCode) -> Response<Bytes> {
-        response::into_bytes(Problem::new(status, "head", rejection::why(status)).into_response(&Method::GET))
     }
 
     /// The stream does not exist.

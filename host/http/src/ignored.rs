@@ -4,7 +4,7 @@
 
 use crate::error::Problem;
 use crate::exchange::Exchange;
-use crate::handlers::action::TRIM;
+use crate::request::path::TRIM;
 use headwater_node_protocol::headers;
 use http::{HeaderMap, Method, request};
 

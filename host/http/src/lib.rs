@@ -1,14 +1,19 @@
-//! The client listener. A request passes through these modules in order:
+//! The client listener. A request passes from `listener` through `frontend`, `access` and `route` to `handlers`.
 //!
-//! 1. `conn` accepts the connection and enforces its timeouts.
-//! 2. `frontend` assigns a request id and a deadline, `access` checks the credential, and `request` parses the
-//!    headers. `process` takes probes and admin requests before that.
-//! 3. `route` decides whether to serve, redirect or forward it. `channel` carries small appends to their owner.
-//! 4. `handlers` runs the stream or subscription operation. Live reads get their data from `fanout`.
-//! 5. `error` maps a failure to a status, and `response` adds the common headers.
-//! 6. `observation` records the latency and ends the span.
+//! # Layers
 //!
-//! At each step, `capacity` accounts for the memory that the client causes.
+//! A module uses only those that are named before it, and adds no methods to their types.
+//! The test in `tests/harness/tests/dependencies.rs` reads this list.
+//!
+//! 1. Values: `body`, `counters`, `credential`, `etag`, `json_splitter`, `setback`, `settings`, `target`.
+//! 2. Messages: `cors`, `response`, `error`, `request`, `compression`, `observation`.
+//! 3. Connections and their timeouts in `conn`, and the limits on clients and their memory in `capacity`.
+//! 4. Probes and the public admin API, which need no node: `process`.
+//! 5. The node: `channel` carries small appends to their owner, and `shared` has the handles to the cluster.
+//! 6. One request: `exchange` holds its body, and `policy`, `quota`, `access` and `ignored` may refuse it.
+//! 7. Other nodes: `forward` sends a request to the owner, and `fanout` supplies live readers.
+//! 8. Operations: `handlers` runs them, and `route` decides whether to serve, redirect or forward.
+//! 9. Entry points: `frontend` takes a request, `listener` a connection, and `fuzz` any bytes.
 
 #![warn(unreachable_pub)]
 
@@ -20,39 +25,41 @@ mod compression;
 mod conn;
 mod cors;
 mod counters;
+mod credential;
 mod error;
 mod etag;
 mod exchange;
 mod fanout;
+mod forward;
 mod frontend;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
 mod handlers;
 pub mod ignored;
+mod json_splitter;
+mod listener;
 mod observation;
+mod policy;
 mod process;
-mod quorum;
 mod quota;
 mod request;
 mod response;
 mod route;
+mod setback;
 mod settings;
 mod shared;
 mod target;
-mod upload;
 
 pub use body::Body;
-pub(crate) use body::BoxError;
-pub use capacity::memory::{MemoryOptions, Pressure};
+pub use capacity::memory::Pressure;
 pub use capacity::overload::{Limit, Overload};
-pub use conn::listener::{listen, listen_without_node};
 pub use conn::{connection, rejection};
 pub use cors::parse_origin;
 pub use counters::Counters;
-pub(crate) use fanout::FanoutCounterSnapshot;
 pub use frontend::peer_handler::{register_frontend, register_starting};
-pub use frontend::{Dependencies, Frontend, starting};
+pub use frontend::{Dependencies, Frontend};
+pub use listener::{listen, listen_without_node};
 pub use process::ProcessRoutes;
 pub use process::probe::{Probe, ProbeCheck, StartedFlag};
 pub use process::public_admin::{AdminService, ClientAddress, PublicAdmin};
-pub use settings::{Routing, Settings};
+pub use settings::{MemoryOptions, Routing, Settings};

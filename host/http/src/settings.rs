@@ -1,7 +1,6 @@
 //! Settings of the frontend.
 
-use crate::capacity::memory::MemoryOptions;
-use headwater_node_protocol::limits;
+use headwater_node_protocol::limits::{self, HTTP2_CONNECTION_WINDOW, MAX_BODY, MAX_UPLOADS};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -74,4 +73,37 @@ pub enum Routing {
     Redirect,
     /// Forward the request, so that clients need only one address.
     Forward,
+}
+
+/// The frontend's shares of the memory limit, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryOptions {
+    /// Request bodies in flight.
+    pub uploads: usize,
+    /// Response compressors.
+    pub compression: usize,
+    /// Connections and live readers, which may exceed it while memory is free. It also sizes the share for responses.
+    /// `None` without a limit.
+    pub connections: Option<u64>,
+    /// What the cluster's stream names may hold beyond 256 bytes each. `None` without a limit.
+    pub long_names: Option<u64>,
+}
+
+impl Default for MemoryOptions {
+    fn default() -> MemoryOptions {
+        MemoryOptions { uploads: MAX_UPLOADS, compression: 32 << 20, connections: None, long_names: None }
+    }
+}
+
+impl MemoryOptions {
+    /// The largest request body. One that needed the whole share would fail whenever another is in flight.
+    pub(crate) fn max_body(self) -> usize {
+        MAX_BODY.min(self.uploads / 2)
+    }
+
+    /// The flow control window of an HTTP/2 connection.
+    pub(crate) fn http2_window(self) -> u32 {
+        let window = self.connections.and_then(|share| u32::try_from(share / 8).ok());
+        window.unwrap_or(u32::MAX).min(HTTP2_CONNECTION_WINDOW)
+    }
 }

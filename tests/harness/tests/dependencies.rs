@@ -1,11 +1,11 @@
-//! Rules for the dependency graph: the licences and sources in `.deny.toml`, the host crates' layering, and
-//! what `cargo package` needs.
+//! Rules for the dependency graph: the licences and sources in `.deny.toml`, the layering of the host crates
+//! and of `http`, and what `cargo package` needs.
 
 #![allow(clippy::disallowed_methods, reason = "these tests read the repository")]
 
 use serde_json::Value;
 use spdx::{Expression, Licensee, ParseMode};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Command;
 
@@ -137,6 +137,100 @@ fn host_crates_follow_the_layering() {
     }
     assert_eq!(crates.len(), FOUNDATION.len() + LAYERS.len(), "LAYERS must list every crate: {crates:?}");
     assert!(violations.is_empty(), "{}", violations.join("\n"));
+}
+
+#[test]
+fn http_modules_follow_the_layering() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../host/http/src");
+    let lib = std::fs::read_to_string(root.join("lib.rs")).unwrap();
+    let list = lib.lines().filter_map(|line| line.strip_prefix("//! "));
+    let list = list.filter(|line| line.starts_with(|first: char| first.is_ascii_digit()));
+    let order = Vec::from_iter(list.flat_map(|line| line.split('`').skip(1).step_by(2)));
+
+    let mut sources = BTreeMap::new();
+    for file in headwater_harness::files_below(&root) {
+        let path = file.strip_prefix(&root).unwrap().to_str().unwrap();
+        if let Some(path) = path.strip_suffix(".rs")
+            && path != "lib"
+        {
+            sources.insert(path.to_owned(), std::fs::read_to_string(&file).unwrap());
+        }
+    }
+
+    let modules = BTreeSet::from_iter(sources.keys().map(|path| top_module(path)));
+    assert_eq!(modules, BTreeSet::from_iter(order.iter().copied()), "lib.rs must list every module");
+    assert_eq!(modules.len(), order.len(), "lib.rs lists a module twice");
+
+    let violations = layer_violations(&order, &sources);
+    assert!(violations.is_empty(), "see the layers in host/http/src/lib.rs:\n{}", violations.join("\n"));
+}
+
+fn top_module(path: &str) -> &str {
+    path.split('/').next().unwrap_or(path)
+}
+
+fn first_word(text: &str) -> &str {
+    text.split(|letter: char| !letter.is_alphanumeric() && letter != '_').next().unwrap_or_default()
+}
+
+/// The lines by which a module could depend on a later one in `order`. `sources` has paths without `.rs`.
+fn layer_violations(order: &[&str], sources: &BTreeMap<String, String>) -> Vec<String> {
+    let mut violations = Vec::new();
+    for (path, text) in sources {
+        let module = top_module(path);
+        let allowed = &order[..=order.iter().position(|listed| *listed == module).expect("a listed module")];
+        let is_defined_here = |name: &str| {
+            let own = sources.iter().filter(|(other, _)| top_module(other) == module);
+            let mut types = own.flat_map(|(_, text)| text.split("struct ").chain(text.split("enum ")));
+            types.any(|rest| first_word(rest) == name)
+        };
+
+        let mut depth = path.trim_end_matches("/mod").split('/').count();
+        for line in text.lines().filter(|line| !line.trim_start().starts_with("//")) {
+            depth += usize::from(line == "mod tests {");
+            // A group or a re-export of the root names no module, and so fails too.
+            let uses_later = line.split("crate::").skip(1).any(|rest| !allowed.contains(&first_word(rest)));
+            let reaches_root = line.contains(&"super::".repeat(depth));
+            // The type's own module could call such a method without any import.
+            let extends_other = extended_type(line).is_some_and(|name| !is_defined_here(name));
+            if uses_later || reaches_root || extends_other {
+                violations.push(format!("{path}.rs: {line}"));
+            }
+        }
+    }
+    violations
+}
+
+/// The type to which a line adds methods, other than those of a trait.
+fn extended_type(line: &str) -> Option<&str> {
+    let header = line.strip_prefix("impl")?.strip_suffix(" {")?;
+    if header.contains(" for ") {
+        return None;
+    }
+    let name = if header.starts_with('<') { header.split_once("> ")?.1 } else { header.trim_start() };
+    Some(first_word(name))
+}
+
+#[test]
+fn violations_of_layers_are_found() {
+    let violations = |path: &str, line: &str| {
+        let sources = [("low/types", "struct Low;"), ("high", "struct High;"), (path, line)];
+        let sources = BTreeMap::from(sources.map(|(path, text)| (path.to_owned(), text.to_owned())));
+        layer_violations(&["low", "high"], &sources).len()
+    };
+    for (path, line, count) in [
+        ("high/a", "use crate::low::Low;", 0),
+        ("low/a", "use super::types::Low;", 0),
+        ("low/a", "impl Low {", 0),
+        ("high/a", "impl From<High> for Low {", 0),
+        ("low/a", "    crate::high::run();", 1),
+        ("low/a", "use crate::{high, low};", 1),
+        ("low/a", "use crate::High;", 1),
+        ("low/mod", "use super::high;", 1),
+        ("high/a", "impl<T: Send> Low<T> {", 1),
+    ] {
+        assert_eq!(violations(path, line), count, "{path}: {line}");
+    }
 }
 
 /// The README's commands name no package.

@@ -13,7 +13,8 @@ PROFILES = RESULTS / "callgrind"
 # The tasks of client connections and of channels. Heartbeats and commits follow the clock, so they would add noise.
 TASKS = [
     f"headwater_node_http::{module}::serve::{closure}"
-    for module in ("conn::listener", "channel::receiver")
+    # Releases up to 0.2.0 have the last two paths.
+    for module in ("listener", "frontend::channel", "conn::listener", "channel::receiver")
     # The second is in binaries from compilers with the earlier symbol mangling.
     for closure in ("{closure#0}", "{{closure}}")
 ]

@@ -4,8 +4,8 @@
 use super::refusal::record_outsider;
 use crate::cors::{host_of, is_allowed};
 use crate::error::Problem;
+use crate::policy::PolicyInput;
 use crate::request::present::Present;
-use crate::route::PolicyInput;
 use crate::settings::Settings;
 use headwater_node_auth::local::{find_outsider, is_local_host};
 use headwater_node_protocol::forwarded::{Party, bare_host};

@@ -2,22 +2,20 @@
 //!
 //! A decision depends only on the request and its credential, so a denial says nothing about a stream.
 
-mod credential;
 pub(crate) mod local;
-mod outage;
 mod refusal;
 mod response;
 
-pub(crate) use credential::Credential;
 pub(crate) use refusal::{record_denial, record_refused_worker};
 pub(crate) use response::{pace_uncompressed, protect};
 
 use crate::body::Body;
+use crate::credential::Credential;
 use crate::error::Problem;
 use crate::exchange::Exchange;
-use crate::handlers::subscriptions::path::{Action, Resource};
-use crate::handlers::{action, live};
 use crate::request::Sender;
+use crate::request::path::{Action, RENEW, Resource};
+use crate::response::live;
 use crate::shared::Shared;
 use headwater_node_auth::{Authenticator, Denial, Grant, Permission, signature};
 use headwater_node_env::{BoxFuture, Env};
@@ -92,7 +90,7 @@ impl Gate<'_> {
         }
 
         let grant = self.bearer().await?;
-        self.admit(&grant, rest == action::RENEW)?;
+        self.admit(&grant, rest == RENEW)?;
 
         // A subscription can follow anything below its root, and shares its id with others of that root.
         if resource.is_some() {
@@ -150,7 +148,7 @@ pub(crate) async fn until(
 
     // The owner is slow, or its clock is behind. Clients treat a 401 as fatal, so make them retry.
     match (denial, query.live, query.offset) {
-        (Denial::Expired, Live::Sse, _) => Ok(live::reconnect(shared.retry())),
+        (Denial::Expired, Live::Sse, _) => Ok(live::reconnect(shared.capacity.retry())),
         (Denial::Expired, Live::LongPoll, Offset::Token(offset)) => {
             let cursor = live::cursor(shared.env.now_ms(), query.cursor, shared.env.entropy.u64());
             Ok(live::poll_again(offset, cursor))

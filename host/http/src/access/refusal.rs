@@ -1,6 +1,6 @@
 //! Counts and logs the requests that are refused because of their credential.
 
-use crate::route::PolicyInput;
+use crate::policy::PolicyInput;
 use headwater_node_auth::{Authenticator, Denial, Identity, Refusal, signature};
 use headwater_node_policy::RequestSource;
 use headwater_node_protocol::fields;

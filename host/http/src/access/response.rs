@@ -1,7 +1,7 @@
 //! Protects the response to an authenticated read: paces it, and ends it with its grant.
 
-use super::credential::Credential;
 use crate::body::{Body, BoxError};
+use crate::credential::Credential;
 use crate::response::EVENT_STREAM;
 use crate::shared::Shared;
 use bytes::Bytes;

@@ -3,17 +3,15 @@
 //! A connection's purpose is unknown until its first request, so the listener accepts connections beyond the point
 //! at which the node is *crowded*. Those cannot start a live read, and are closed after a read.
 
+use super::Capacity;
 use super::memory::{LOW_MEMORY, Pressure};
 use super::overload::{ClientConnection, Limit, Overload};
 use super::shares::Place;
-use crate::access::Credential;
 use crate::error::{Problem, RETRY_AFTER};
-use crate::route::PolicyInput;
-use crate::shared::Shared;
-use futures_util::future::OptionFuture;
+use headwater_node_auth::Holder;
 use headwater_node_protocol::headers::names;
 use headwater_node_stream::quota::ReaderSlot;
-use http::Version;
+use http::{Version, request};
 use std::sync::atomic::Ordering::Relaxed;
 use tokio_util::sync::CancellationToken;
 
@@ -26,8 +24,6 @@ const SHORT_NAME: usize = 256;
 
 const TOO_MANY_LONG_NAMES: &str = "cannot create the stream: names over 256 bytes have used up their share of memory; \
     use a shorter name, retry when fewer such streams are open, or raise --memory-limit";
-const DISPLACED: &str =
-    "the node is full, and this token has more than its share of the live readers; retry later";
 
 /// What a live read holds until its response ends.
 pub(crate) struct AdmittedReader {
@@ -36,6 +32,13 @@ pub(crate) struct AdmittedReader {
     place: Option<Place>,
     /// Closes the reader's connection. `None` if other requests share that.
     close: Option<CancellationToken>,
+}
+
+impl AdmittedReader {
+    /// The token that is cancelled if the reader loses its place to another credential.
+    pub(crate) fn displacement(&self) -> Option<CancellationToken> {
+        self.place.as_ref().map(|place| place.displaced.clone())
+    }
 }
 
 impl Drop for AdmittedReader {
@@ -48,9 +51,9 @@ impl Drop for AdmittedReader {
     }
 }
 
-impl Shared {
+impl Capacity {
     pub(crate) fn has_pressure(&self, at_least: Pressure) -> bool {
-        self.capacity.ledger.pressure() >= at_least
+        self.ledger.pressure() >= at_least
     }
 
     /// Whether there is memory for another connection or live reader, given that there are `count`.
@@ -60,11 +63,16 @@ impl Shared {
     }
 
     /// Rejects a new stream if memory is short, because no queue bounds the memory of streams.
-    pub(crate) fn admit_new_stream(&self, name: &str) -> Result<(), Problem> {
+    /// `long_names` returns the bytes that count against the share for long names.
+    pub(crate) fn admit_new_stream(
+        &self,
+        name: &str,
+        long_names: impl FnOnce() -> u64,
+    ) -> Result<(), Problem> {
         let share = self.settings.memory.long_names.filter(|_| name.len() > SHORT_NAME);
         let cause = if self.has_pressure(Pressure::Critical) {
             LOW_MEMORY
-        } else if share.is_some_and(|share| self.log.view().resident_long_name_bytes() >= share) {
+        } else if share.is_some_and(|share| long_names() >= share) {
             TOO_MANY_LONG_NAMES
         } else {
             return Ok(());
@@ -86,35 +94,32 @@ impl Shared {
     /// The connections that have carried no live read.
     pub(crate) fn other_connections(&self) -> u64 {
         let readers = self.admission.reader_connections.load(Relaxed);
-        self.counters.connections.load(Relaxed).saturating_sub(readers)
+        self.http_counters.connections.load(Relaxed).saturating_sub(readers)
     }
 
     /// Admits a live read that this node serves or forwards.
     pub(crate) fn admit_reader(
         &self,
-        input: PolicyInput<'_>,
-        credential: Option<&Credential>,
+        _quota: ReaderSlot,
+        head: &request::Parts,
+        connection: Option<&ClientConnection>,
+        holder: Option<Holder>,
     ) -> Result<AdmittedReader, Problem> {
-        // First, so that a refused reader displaces nobody.
-        let _quota = input.accounts().admit_reader()?;
         let shares = &self.admission.shares;
-        let connection = input.connection;
-        let holder = credential.map(|credential| credential.grant.holder());
         let crowded = connection.and_then(|connection| self.crowded(connection));
         if let Some(limit) = self.reader_limit().or(crowded) {
+            self.admission.refused_reader.record(limit, &self.env);
+            let readers = self.http_counters.live_readers.load(Relaxed);
             // The reads of relaying nodes have no holder and cannot be displaced, so they may keep out only half.
             let is_full_of_relays = limit == Limit::LiveReaders
                 && crowded.is_none()
-                && self.has_memory_for(self.counters.live_readers.load(Relaxed))
+                && self.has_memory_for(readers)
                 && shares.total() < self.settings.max_live / 2;
-            // A relay gives up its place at once, so only this bounds those that are let in here.
-            let is_excess_relay = input.head.headers.contains_key(names::START_ONLY)
-                && self.counters.live_readers.load(Relaxed) >= self.settings.max_live.saturating_mul(3) / 2;
-            self.admission.refused_reader.record(limit, &self.env);
-            if self.auth.is_none()
-                || is_excess_relay
-                || !(is_full_of_relays || shares.make_room(holder, crowded.is_some()))
-            {
+            // A relay that asks for its start gives up its place at once, so only this bounds their number.
+            let may_exceed = !head.headers.contains_key(names::START_ONLY)
+                || readers < self.settings.max_live.saturating_mul(3) / 2;
+            let finds_room = || is_full_of_relays || shares.make_room(holder, crowded.is_some());
+            if !(self.has_auth && may_exceed && finds_room()) {
                 return Err(Problem::unavailable(limit.detail(), RETRY_AFTER));
             }
         }
@@ -122,20 +127,20 @@ impl Shared {
             self.admission.reader_connections.fetch_add(1, Relaxed);
         }
 
-        let is_multiplexed = input.head.version >= Version::HTTP_2;
-        let place = self.auth.is_some().then(|| shares.add(holder, is_multiplexed));
+        let is_multiplexed = head.version >= Version::HTTP_2;
+        let place = if self.has_auth { Some(shares.add(holder, is_multiplexed)) } else { None };
         let close = connection.filter(|_| !is_multiplexed).map(|connection| connection.close.clone());
         Ok(AdmittedReader { _quota, place, close })
     }
 
-    /// Whether another node may relay a new live read. If not, it forwards the request, which has a credential.
+    /// Whether another node may relay a new live read. If not, it shows this node the client's request.
     pub(crate) fn admits_relay(&self) -> bool {
         self.reader_limit().inspect(|limit| self.admission.refused_reader.record(*limit, &self.env)).is_none()
     }
 
     /// The limit that the live readers have reached, if any.
     fn reader_limit(&self) -> Option<Limit> {
-        let readers = self.counters.live_readers.load(Relaxed);
+        let readers = self.http_counters.live_readers.load(Relaxed);
         if readers >= self.settings.max_live {
             Some(Limit::LiveReaders)
         } else {
@@ -143,25 +148,9 @@ impl Shared {
         }
     }
 
-    /// Resolves to the cause when a live read must end early.
-    pub(crate) fn interruption(
-        &self,
-        reader: Option<&AdmittedReader>,
-    ) -> impl Future<Output = &'static str> + use<> {
-        let mut stop = self.stop.subscribe();
-        let displaced = reader.and_then(|reader| Some(reader.place.as_ref()?.displaced.clone()));
-        async move {
-            tokio::select! {
-                biased;
-                _ = stop.wait_for(|stop| *stop) => "the node is stopping",
-                Some(()) = OptionFuture::from(displaced.as_ref().map(|it| it.cancelled())) => DISPLACED,
-            }
-        }
-    }
-
     /// The limit whose room for writers `connection` takes, if any. One with a live reader was admitted below it.
     pub(crate) fn crowded(&self, connection: &ClientConnection) -> Option<Limit> {
-        let open = self.counters.connections.load(Relaxed);
+        let open = self.http_counters.connections.load(Relaxed);
         let max = self.settings.max_connections;
         if connection.has_reader.load(Relaxed) {
             None

@@ -3,8 +3,8 @@
 //! A response has at most two large frames queued, and those are reserved. Without a reservation it continues in small
 //! frames, one at a time, so that stalled readers can slow a quick one but never stop it.
 
+use super::Capacity;
 use super::outbox::Outbox;
-use crate::shared::Shared;
 use bytes::Bytes;
 use headwater_node_env::Clock;
 use std::future::poll_fn;
@@ -29,7 +29,7 @@ const SLOW_BYTES: usize = 128 << 10;
 
 /// The queued frames of one SSE response.
 pub(crate) struct EventQueue {
-    shared: Arc<Shared>,
+    capacity: Arc<Capacity>,
     outbox: Outbox,
     /// The bytes since the last tracked frame.
     untracked: usize,
@@ -53,9 +53,9 @@ struct Stopwatch {
 }
 
 impl EventQueue {
-    pub(crate) fn new(shared: Arc<Shared>) -> EventQueue {
+    pub(crate) fn new(capacity: Arc<Capacity>) -> EventQueue {
         EventQueue {
-            shared,
+            capacity,
             outbox: Outbox::default(),
             untracked: 0,
             max_queued: 1,
@@ -77,7 +77,7 @@ impl EventQueue {
 
     /// Whether a frame of `bytes` could be reserved now. A slow reader leaves half of the memory to others.
     pub(crate) fn has_room(&self, bytes: usize) -> bool {
-        let capacity = &self.shared.capacity;
+        let capacity = &self.capacity;
         let for_others = if self.is_slow() { capacity.events_size / 2 } else { 0 };
         capacity.events.available_permits() >= bytes + for_others
     }
@@ -89,7 +89,7 @@ impl EventQueue {
         }
 
         let permits = u32::try_from(frame.len()).ok().filter(|_| self.has_room(frame.len()))?;
-        let _reservation = self.shared.capacity.events.clone().try_acquire_many_owned(permits).ok()?;
+        let _reservation = self.capacity.events.clone().try_acquire_many_owned(permits).ok()?;
         Some(Bytes::from_owner(Reserved { frame, _reservation }))
     }
 
@@ -103,7 +103,7 @@ impl EventQueue {
         let fills_allowance = (MAX_UNTRACKED..=MAX_UNRESERVED).contains(&frame.len());
         self.max_queued = if fills_allowance { 0 } else { 1 };
 
-        let clock = self.shared.env.clock.clone();
+        let clock = self.capacity.env.clock.clone();
         let started = clock.monotonic();
         let bytes = std::mem::take(&mut self.untracked);
         self.outbox.track(frame, Stopwatch { clock, started, bytes, slow_for: self.slow_for.clone() })

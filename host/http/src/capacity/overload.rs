@@ -1,9 +1,9 @@
 //! The limits at which a node refuses clients, and its record of recent refusals.
 
+use super::buffers::SocketState;
 use super::memory::LOW_MEMORY;
 use super::shares::Shares;
 use crate::compression::Link;
-use crate::conn::metered::SocketState;
 use headwater_node_env::Env;
 use parking_lot::Mutex;
 use std::net::IpAddr;

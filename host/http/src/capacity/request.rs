@@ -2,11 +2,11 @@
 //!
 //! HTTP/2 connections and other nodes can bring any number of requests at once, and each may wait for seconds.
 
+use super::Capacity;
 use super::ledger::{Charge, Ledger, Use};
 use super::memory::{LOW_MEMORY, Pressure};
 use super::overload::ClientConnection;
 use crate::error::{Problem, RETRY_AFTER};
-use crate::shared::Shared;
 use headwater_node_env::count;
 use http::{Request, Version};
 use std::sync::Arc;
@@ -34,14 +34,14 @@ pub(crate) struct RequestCharge {
     is_admitted: bool,
 }
 
-impl Shared {
+impl Capacity {
     /// Charges a request of a client's `connection`, or of another node. Returns `None` without a memory limit.
     pub(crate) fn admit_request<B>(
         &self,
         request: &Request<B>,
         connection: Option<&Arc<ClientConnection>>,
     ) -> Option<Box<RequestCharge>> {
-        let ledger = &self.capacity.ledger;
+        let ledger = &self.ledger;
         if !ledger.is_limited() {
             return None;
         }
@@ -69,17 +69,17 @@ impl Shared {
 
     /// Live readers have their own admission, and must not use up what is guaranteed to writers.
     pub(crate) fn has_memory_for_request(&self) -> bool {
-        let ledger = &self.capacity.ledger;
+        let ledger = &self.ledger;
         if ledger.pressure() == Pressure::Normal {
             return true;
         }
-        let readers = self.counters.live_readers.load(Relaxed) as usize * REQUEST_BYTES;
+        let readers = self.http_counters.live_readers.load(Relaxed) as usize * REQUEST_BYTES;
         ledger.charged(Use::Request).saturating_sub(readers) <= ledger.guaranteed()
     }
 
     /// The 503 for a request that was not admitted.
     pub(crate) fn refuse_request(&self) -> Problem {
-        count(&self.capacity.counters.refused_requests);
+        count(&self.counters.refused_requests);
         Problem::unavailable(LOW_MEMORY, RETRY_AFTER)
     }
 }

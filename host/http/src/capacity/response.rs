@@ -3,6 +3,7 @@
 //! A response's size is known only once it exists. If there is no room for it, its handler drops it, waits for a
 //! reservation and makes it again, so that a waiting request holds no data.
 
+use super::Capacity;
 use super::outbox::Outbox;
 use super::overload::ClientConnection;
 use super::request::ALLOWANCE;
@@ -11,7 +12,6 @@ use super::slow::Watch;
 use crate::body::{Body, BoxError};
 use crate::conn::executor;
 use crate::error::{Problem, RETRY_AFTER};
-use crate::shared::Shared;
 use bytes::Bytes;
 use futures_util::future::AbortHandle;
 use headwater_node_env::count;
@@ -63,10 +63,10 @@ impl Origin {
     }
 }
 
-impl Shared {
+impl Capacity {
     /// Makes `held` cover a response of `bytes`, if there is room now. A small response needs no reservation.
     pub(crate) fn try_reserve_response(&self, held: &mut Option<Reservation>, bytes: usize) -> bool {
-        let Some(share) = &self.capacity.responses else { return true };
+        let Some(share) = &self.responses else { return true };
         let bytes = bytes.min(share.size());
         if bytes <= held.as_ref().map_or(ALLOWANCE, Reservation::num_permits) {
             return true;
@@ -83,7 +83,7 @@ impl Shared {
         bytes: usize,
         deadline: Duration,
     ) -> Result<Option<Reservation>, Problem> {
-        let Some(share) = &self.capacity.responses else { return Ok(None) };
+        let Some(share) = &self.responses else { return Ok(None) };
         let bytes = bytes.min(share.size());
         let timeout = deadline.saturating_sub(self.env.clock.monotonic()).min(RESERVE_TIMEOUT);
         match share.reserve(bytes, bytes, &self.env, timeout).await {
@@ -94,14 +94,14 @@ impl Shared {
 
     /// The 503 for a response that has found no room.
     pub(crate) fn refuse_response(&self) -> Problem {
-        count(&self.capacity.counters.refused_requests);
+        count(&self.counters.refused_requests);
         Problem::unavailable(NO_MEMORY, RETRY_AFTER)
     }
 
     /// Keeps a reservation until `body` is written, or until `abort` ends a response that has stalled.
     pub(crate) fn hold_response(&self, body: &mut Body, reservation: Reservation, abort: Option<Abort>) {
         let memory = ResponseMemory::new(reservation);
-        if let Some((share, abort)) = self.capacity.responses.as_ref().zip(abort.clone()) {
+        if let Some((share, abort)) = self.responses.as_ref().zip(abort.clone()) {
             memory.watch(share, abort);
         }
         hold_until_written(body, memory, abort.as_ref());

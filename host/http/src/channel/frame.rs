@@ -4,7 +4,7 @@
 //! and further fields: the request target or the status, the body, and the name and value of each header. Numbers
 //! are little-endian.
 
-use crate::route::CLIENT;
+use crate::request::forwarded::CLIENT;
 use bytes::{Buf, Bytes, BytesMut};
 use headwater_node_protocol::headers::names;
 use http::uri::PathAndQuery;

@@ -4,6 +4,7 @@
 
 use super::frame::{self, Frame, Frames};
 use super::{MAX_IN_FLIGHT, MAX_QUEUED, METHOD, take_batch};
+use crate::body::BoxError;
 use bytes::Bytes;
 use headwater_node_env::Env;
 use headwater_node_metadata::{NodeId, Session};
@@ -149,7 +150,7 @@ impl Channel {
         (!queue.unsent.is_empty()).then(|| take_batch(&mut queue.unsent))
     }
 
-    async fn deliver(&self, mut body: ForwardBody) -> Result<(), crate::BoxError> {
+    async fn deliver(&self, mut body: ForwardBody) -> Result<(), BoxError> {
         let mut frames = Frames::default();
         while let Some(chunk) = body.frame().await {
             frames.push(chunk?.into_data().unwrap_or_default());
@@ -276,7 +277,8 @@ mod tests {
         let pending = send(&channels, b"x").unwrap();
         let (mut body, reply) = opened.recv().await.unwrap();
         batch(&mut body).await;
-        reply.send(crate::starting(&http::Method::POST)).unwrap();
+        let starting = Response::builder().status(503).body(headwater_node_transport::full(Bytes::new()));
+        reply.send(starting.unwrap()).unwrap();
         assert!(matches!(pending.response().await, Err(PeerError::Refused { .. })));
     }
 

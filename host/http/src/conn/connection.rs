@@ -1,7 +1,7 @@
 //! Serves one HTTP/1 or HTTP/2 connection and enforces client timeouts, on the client and admin listeners.
 //!
 //! hyper only times out HTTP/1 headers, and not before it has detected the version. This module also closes
-//! idle connections and those whose client stops reading. Request body timeouts are in `upload/receive.rs`.
+//! idle connections and those whose client stops reading. Request body timeouts are in `exchange/upload`.
 
 use crate::body::BoxError;
 use crate::conn::activity::{Activity, InFlight, track};

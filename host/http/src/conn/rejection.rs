@@ -5,9 +5,10 @@
 //! bare.
 
 use crate::body::Body;
+use crate::error::Problem;
 use crate::response;
 use bytes::Bytes;
-use http::{Response, StatusCode};
+use http::{Method, Response, StatusCode};
 
 /// The error message for a status.
 pub fn why(status: StatusCode) -> &'static str {
@@ -16,6 +17,11 @@ pub fn why(status: StatusCode) -> &'static str {
         StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => "request headers are too large or too many",
         _ => "malformed request line or headers",
     }
+}
+
+/// The response to a request that hyper could not parse.
+pub(crate) fn unreadable(status: StatusCode) -> Response<Bytes> {
+    response::into_bytes(Problem::new(status, "head", why(status)).into_response(&Method::GET))
 }
 
 /// The replacement for hyper's response, or `None` if it is not an error.
@@ -36,7 +42,7 @@ pub(crate) fn in_words(bare: &[u8], refuse: fn(StatusCode) -> Response<Bytes>) -
 }
 
 /// Encodes the response to a request that hyper does not get. The connection must be closed after it.
-pub(super) fn before_head(response: Response<Body>) -> Bytes {
+pub(crate) fn before_head(response: Response<Body>) -> Bytes {
     let response = response::into_bytes(response);
     let length = response.body().len();
     let start =

@@ -213,7 +213,7 @@ pub(crate) async fn run(source: &Source, window: &watch::Sender<Window>, readers
     let shared = &source.shared;
     let share = shared.settings.memory.connections.and_then(|share| usize::try_from(share / 4).ok());
     let limit = share.unwrap_or(MAX_WINDOWS).min(MAX_WINDOWS);
-    let memory = Reservation { total: &shared.audiences.window_bytes, limit, bytes: 0 };
+    let memory = Reservation { total: &source.audiences.window_bytes, limit, bytes: 0 };
 
     let last = window.borrow().last;
     let last_time = shared.env.clock.monotonic();
@@ -272,7 +272,7 @@ impl Feed<'_> {
 
     async fn take_pushes(&mut self, mut receiver: Receiver, mut position: Position) -> ControlFlow<()> {
         while let Some((extent, bytes)) = receiver.append(position).await {
-            count(&self.source.shared.audiences.counters.pushes);
+            count(&self.source.audiences.counters.pushes);
             position = extent.next;
             self.publish(extent, Some(bytes))?;
         }

@@ -19,8 +19,7 @@ pub(crate) mod upstream;
 pub(crate) use delivery::deliverable;
 pub(crate) use feed::MAX_PIECE;
 pub(crate) use query::ReadError;
-pub(crate) use reader::Audiences;
-pub(crate) use reader::{Next, Reader};
+pub(crate) use reader::{Audiences, Next, Reader};
 
 headwater_node_env::counters! {
     /// Counters of the reads behind long-polls and SSE responses.

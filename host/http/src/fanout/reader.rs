@@ -8,9 +8,8 @@ use super::query::{Extent, ReadError};
 use super::source::{Sessions, Source};
 use super::{FanoutCounters, MAX_PIECE};
 use crate::capacity::Origin;
-use crate::route::owner_of;
 use crate::shared::Shared;
-use crate::target::Target;
+use crate::target::{Target, owner_of};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use headwater_node_env::count;
@@ -114,7 +113,7 @@ impl Audience {
 impl Drop for Audience {
     fn drop(&mut self) {
         let key = (self.source.id, self.source.offsets);
-        let mut streams = self.source.shared.audiences.streams.lock();
+        let mut streams = self.source.audiences.streams.lock();
         // A new reader may have replaced the entry already.
         if streams.get(&key).is_some_and(|entry| entry.strong_count() == 0) {
             streams.remove(&key);
@@ -147,14 +146,20 @@ pub(crate) enum Next {
 
 impl Reader {
     /// Adds a reader to a stream's audience.
-    pub(crate) fn new(shared: &Arc<Shared>, target: &Target) -> Reader {
+    pub(crate) fn new(shared: &Arc<Shared>, audiences: &Arc<Audiences>, target: &Target) -> Reader {
         let id = target.id;
         let offsets = target.lineage.id();
         let counted = shared.streams.load().as_deref().and_then(|streams| streams.count_reader(id));
-        let mut streams = shared.audiences.streams.lock();
+        let mut streams = audiences.streams.lock();
         let audience = streams.get(&(id, offsets)).and_then(Weak::upgrade).unwrap_or_else(|| {
             let audience = Arc::new(Audience {
-                source: Source { shared: shared.clone(), id, offsets, is_accepted: false },
+                source: Source {
+                    shared: shared.clone(),
+                    audiences: audiences.clone(),
+                    id,
+                    offsets,
+                    is_accepted: false,
+                },
                 content_type: target.content_type.clone(),
                 close_reason: OnceLock::new(),
                 readers: AtomicUsize::new(0),
@@ -377,7 +382,7 @@ impl Reader {
     }
 
     fn count_shared(&self) {
-        count(&self.audience.source.shared.audiences.counters.shared_reads);
+        count(&self.audience.source.audiences.counters.shared_reads);
     }
 }
 

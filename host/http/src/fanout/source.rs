@@ -1,10 +1,11 @@
 //! Reads a stream on whichever node owns it, and retries while it moves or fails over.
 
 use super::query::{Extent, Query, ReadError, ReadResult};
+use super::reader::Audiences;
 use super::upstream;
 use crate::error::RETRY_AFTER;
-use crate::route::owner_of;
 use crate::shared::Shared;
+use crate::target::owner_of;
 use futures_util::{StreamExt, stream};
 use headwater_node_env::{Backoff, BoxFuture, count};
 use headwater_node_metadata::{NodeId, Position, Session, StreamId};
@@ -24,6 +25,7 @@ const CUT_OFF_TIMEOUT: Duration = Duration::from_millis(750);
 #[derive(Clone)]
 pub(crate) struct Source {
     pub shared: Arc<Shared>,
+    pub audiences: Arc<Audiences>,
     pub id: StreamId,
     pub offsets: StreamId,
     /// Whether the owner has just accepted the client's own request, and so has checked its token and made room.
@@ -83,7 +85,7 @@ impl Source {
                 return Err(ReadError::Unavailable(cause));
             }
             tracing::debug!(stream = %self.id, cause, "retrying live read");
-            count(&self.shared.audiences.counters.retries);
+            count(&self.audiences.counters.retries);
             // A wait could not be told from an owner that hangs.
             query.wait = Duration::ZERO;
             env.clock.sleep(delay).await;
@@ -111,10 +113,10 @@ impl Source {
             ));
         }
         // The connection to an evicted owner may stay silent for much longer.
-        let mut evicted = Box::pin(shared.audiences.sessions.ended(&shared.log, session));
+        let mut evicted = Box::pin(self.audiences.sessions.ended(&shared.log, session));
         let (extent, body) = tokio::select! {
             biased;
-            result = upstream::send(shared, session.node, query) => result?,
+            result = upstream::send(self, session.node, query) => result?,
             () = &mut evicted => return Err(ReadError::unavailable("the stream's owner was evicted")),
         };
         Ok((extent, if query.wants_pushes { body.take_until(evicted).boxed() } else { body }))

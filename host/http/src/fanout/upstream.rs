@@ -4,7 +4,8 @@
 //! one, because their requests are forwarded only with the protocol's methods.
 
 use super::query::{Extent, Query, ReadError, ReadResult};
-use super::{MAX_PIECE, push};
+use super::source::Source;
+use super::{Audiences, MAX_PIECE, push};
 use crate::body::{Body, BoxError};
 use crate::capacity::{Abort, Origin, Reservation};
 use crate::counters::Gauge;
@@ -33,12 +34,12 @@ pub(crate) const METHOD: &str = "HEADWATER-FOLLOW";
 const MESSAGE: HeaderName = HeaderName::from_static("headwater-follow");
 
 /// Runs a query on `node`.
-pub(super) async fn send(shared: &Shared, node: NodeId, query: Query) -> ReadResult {
-    count(&shared.audiences.counters.upstream_reads);
+pub(super) async fn send(source: &Source, node: NodeId, query: Query) -> ReadResult {
+    count(&source.audiences.counters.upstream_reads);
     let mut request = Request::new(full(Bytes::new()));
     *request.method_mut() = Method::from_bytes(METHOD.as_bytes()).expect("letters and a dash are a method");
     encode(request.headers_mut(), &query);
-    let response = shared.peers.forward(node, request).await;
+    let response = source.shared.peers.forward(node, request).await;
     let response =
         response.map_err(|error| ReadError::Unavailable(crate::error::hide_peer_error(&error).to_owned()))?;
     let Some(result) = decode::<Result<Extent, ReadError>>(response.headers()) else {
@@ -52,8 +53,12 @@ pub(super) async fn send(shared: &Shared, node: NodeId, query: Query) -> ReadRes
 }
 
 /// Responds to the query of another node.
-pub(crate) async fn serve(shared: &Arc<Shared>, headers: HeaderMap) -> Response<ForwardBody> {
-    count(&shared.audiences.counters.peer_reads);
+pub(crate) async fn serve(
+    shared: &Arc<Shared>,
+    audiences: &Audiences,
+    headers: HeaderMap,
+) -> Response<ForwardBody> {
+    count(&audiences.counters.peer_reads);
     let query = decode(&headers);
     drop(headers);
     let (result, body) = match run(shared, query).await {
@@ -69,7 +74,7 @@ async fn run(shared: &Arc<Shared>, query: Option<Query>) -> Result<(Extent, Forw
     let query = query.ok_or(ReadError::Declined)?;
     // While authentication is being turned on, only some nodes check tokens.
     let lacks_token = shared.auth.is_some() && !query.is_authorized;
-    if lacks_token || (query.is_new && !shared.admits_relay()) {
+    if lacks_token || (query.is_new && !shared.capacity.admits_relay()) {
         return Err(ReadError::Declined);
     }
     let _waiting = (!query.wait.is_zero()).then(|| Gauge::new(&shared.counters, |c| &c.live_readers));
@@ -99,7 +104,7 @@ async fn run(shared: &Arc<Shared>, query: Option<Query>) -> Result<(Extent, Forw
     if let Some(reservation) = reservation {
         // One piece fits the receiver's window, so a slow client cannot stall it.
         let abort = Abort::of_this_peer_response().filter(|_| extent.len() > MAX_PIECE as u64);
-        shared.hold_response(&mut body, reservation, abort);
+        shared.capacity.hold_response(&mut body, reservation, abort);
     }
     Ok((extent, body.boxed_unsync()))
 }
@@ -115,14 +120,14 @@ async fn read_within_memory(
         let bytes = {
             let (extent, body) = query.run(shared).await?;
             let bytes = Origin::Local.memory_for(extent.len());
-            if shared.try_reserve_response(reservation, bytes) {
+            if shared.capacity.try_reserve_response(reservation, bytes) {
                 return Ok((extent, body));
             }
             bytes
         };
 
         let deadline = *deadline.get_or_insert_with(|| shared.env.clock.monotonic() + REQUEST_TIMEOUT);
-        let reserved = Box::pin(shared.reserve_response(bytes, deadline)).await;
+        let reserved = Box::pin(shared.capacity.reserve_response(bytes, deadline)).await;
         *reservation = reserved.map_err(|_| ReadError::unavailable("the stream's owner is low on memory"))?;
         query.wait = Duration::ZERO;
     }

@@ -39,7 +39,7 @@ impl Drop for DetachOnDrop {
     fn drop(&mut self) {
         // Its connection no longer limits how many such requests there are.
         if let Some(request) = self.request.take()
-            && self.shared.has_memory_for_request()
+            && self.shared.capacity.has_memory_for_request()
             && let Ok(runtime) = Handle::try_current()
         {
             runtime.spawn(request);

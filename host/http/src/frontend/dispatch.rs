@@ -1,16 +1,20 @@
 //! Checks a request and its credential, and passes it to the router or to the handler of a reserved path.
 
-use super::Frontend;
-use crate::access::{self, Credential, Gate};
+use super::{Frontend, batch};
+use crate::access::{self, Gate};
 use crate::body::Body;
+use crate::credential::Credential;
 use crate::error::{Problem, RETRY_AFTER};
 use crate::exchange::Exchange;
-use crate::handlers::{batch, reserved, subscriptions};
+use crate::forward::Resends;
+use crate::handlers::reserved;
 use crate::ignored;
 use crate::observation::{Observation, RequestKind};
-use crate::request::{Sender, check_target, parse_head, spelling};
+use crate::policy::PolicyInput;
+use crate::quota;
+use crate::request::{Sender, check_target, parse_head, path, spelling};
 use crate::response;
-use crate::route::{PolicyInput, Resends, Router};
+use crate::route::Router;
 use headwater_node_auth::Permission;
 use headwater_node_env::{boxed, count};
 use headwater_node_metadata::canonical_name;
@@ -37,6 +41,12 @@ impl Frontend {
         if head.method == Method::OPTIONS {
             return Ok(response::preflight(&head.headers));
         }
+        // A node with streams has passed this check, which spares its requests the view.
+        if self.shared.streams.load().is_none() && self.shared.log.view().awaits_raise() {
+            let why =
+                "this node serves only once the cluster is raised to version 22; see `headwater doctor`";
+            return Err(Problem::unavailable(why, RETRY_AFTER));
+        }
         check_target(head)?;
         // It has waited for earlier entries of its stream.
         if exchange.is_entry && observation.started >= exchange.deadline() {
@@ -53,7 +63,7 @@ impl Frontend {
 
         if let Some((root, rest)) = name.as_deref().and_then(|name| split_reserved(name, head.uri.path())) {
             observation.set_kind(RequestKind::Reserved);
-            if rest == batch::PATH {
+            if rest == path::BATCH {
                 return boxed(|| batch::handle(self, sender, head, root, id, exchange)).await;
             }
             return boxed(|| reserved::handle(&self.shared, input, root, rest, id, exchange)).await;
@@ -75,6 +85,7 @@ impl Frontend {
             let shared = &self.shared;
             Router {
                 shared,
+                audiences: &self.audiences,
                 input,
                 head,
                 id,
@@ -112,10 +123,10 @@ impl Frontend {
 
         self.shared.report_outage(&mut result);
         if let Err(problem) = &mut result {
-            problem.hide_usage(|prefix| input.is_own_quota(prefix, exchange.credential.as_ref()));
+            problem.hide_usage(|prefix| quota::is_own_quota(input, prefix, exchange.credential.as_ref()));
         }
         if let (Ok(response), &Method::GET) = (&mut result, &head.method) {
-            input.count_read(response);
+            quota::count_read(input, response);
         }
         result
     }
@@ -123,8 +134,8 @@ impl Frontend {
 
 /// Splits `{root}__ds/{rest}` into root and rest. `name` is the effective name of the path that was `sent`.
 fn split_reserved<'a>(name: &'a str, sent: &'a str) -> Option<(&'a str, &'a str)> {
-    let canonical = subscriptions::path::split(name)?;
+    let canonical = path::split(name)?;
     // An exact root or link wins, so keep the client's spelling where it means the same.
-    let sent = subscriptions::path::split(sent);
+    let sent = path::split(sent);
     Some(sent.filter(|(root, _)| canonical_name(root) == canonical.0).unwrap_or(canonical))
 }

@@ -3,10 +3,10 @@
 use crate::body::Body;
 use crate::capacity::RequestCharge;
 use crate::error::Problem;
+use crate::exchange::upload::Source;
 use crate::frontend::Frontend;
 use crate::request::Sender;
 use crate::response;
-use crate::upload::Source;
 use bytes::Bytes;
 use headwater_node_env::boxed;
 use http::{Method, Request, Response};
@@ -15,14 +15,15 @@ impl Frontend {
     /// `is_open` is the state of the stream, whose name is not always the request's path.
     ///
     /// The request's large future is created in its box, because each wrapper would copy it.
-    pub(crate) fn respond_in_batch(
+    pub(super) fn respond_in_batch(
         &self,
         sender: Sender,
         request: Request<Source>,
         is_open: bool,
     ) -> impl Future<Output = Response<Bytes>> + Send {
         // A client's batch has reserved the memory of its entries.
-        let charge = if sender == Sender::Peer { self.shared.admit_request(&request, None) } else { None };
+        let charge =
+            if sender == Sender::Peer { self.shared.capacity.admit_request(&request, None) } else { None };
         let response = if is_open {
             boxed(|| self.shared.env.with_shared_timer(self.clone().respond(sender, request, charge)))
         } else {

@@ -1,24 +1,26 @@
 //! The frontend of a node. A request enters at `respond`, and `dispatch` selects what serves it.
 
+mod batch;
+mod channel;
 mod detach;
 mod dispatch;
 mod member;
+mod outage;
 pub(crate) mod peer_handler;
 mod respond;
 
-pub use respond::starting;
-
-use crate::capacity::overload::{Admission, ClientConnection, Overload};
+use crate::capacity::overload::{ClientConnection, Overload};
 use crate::capacity::{Capacity, CapacityCounterSnapshot};
 use crate::channel::Channels;
 use crate::compression::Compression;
-use crate::counters::CounterSnapshot;
-use crate::handlers::json_splitter::JsonSplitter;
+use crate::counters::{CounterSnapshot, Counters};
+use crate::fanout::{Audiences, FanoutCounterSnapshot};
+use crate::json_splitter::JsonSplitter;
 use crate::observation::{RequestLatency, RequestStats};
 use crate::process::ProcessRoutes;
 use crate::process::probe::ProbeCheck;
-use crate::settings::Settings;
-use crate::shared::{Padded, Shared};
+use crate::settings::{Routing, Settings};
+use crate::shared::Shared;
 use arc_swap::ArcSwapOption;
 use headwater_node_auth::{Authenticator, RefusalLog};
 use headwater_node_env::{Env, HistogramSnapshot};
@@ -28,7 +30,9 @@ use headwater_node_policy::Policies;
 use headwater_node_stream::{Log, Streams};
 use headwater_node_subscriptions::Subscriptions;
 use headwater_node_traces::Tracer;
-use std::sync::Arc;
+use std::ops::Deref;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
@@ -59,9 +63,37 @@ pub struct Dependencies {
 /// The frontend of a node. Cheap to clone.
 #[derive(Clone)]
 pub struct Frontend {
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) connection: Option<Arc<ClientConnection>>,
+    parts: Arc<Parts>,
+    connection: Option<Arc<ClientConnection>>,
 }
+
+/// What the clones of a [`Frontend`] have in common. The layers below it get only the parts that they use.
+pub struct Parts {
+    pub(crate) shared: Arc<Shared>,
+    stats: RequestStats,
+    /// `None` without `--otlp-endpoint`.
+    tracer: Option<Tracer>,
+    /// Requests in flight that other nodes forwarded.
+    forwarded: TaskTracker,
+    audiences: Arc<Audiences>,
+    /// Empty until the node is complete.
+    pub(crate) probe_check: OnceLock<ProbeCheck>,
+    pub(crate) process: ProcessRoutes,
+    /// The last generated request id. Starts at a random value.
+    last_id: Padded<AtomicU64>,
+}
+
+impl Deref for Frontend {
+    type Target = Parts;
+
+    fn deref(&self) -> &Parts {
+        &self.parts
+    }
+}
+
+/// A value on cache lines of its own, so that writing it does not slow the readers of its neighbours.
+#[repr(align(128))]
+struct Padded<T>(T);
 
 impl Dependencies {
     /// Creates a frontend that responds 503 until [`Frontend::set_streams`] is called.
@@ -79,7 +111,8 @@ impl Dependencies {
             process,
         } = self;
 
-        let capacity = Capacity::new(&env, settings.memory);
+        let counters = Arc::<Counters>::default();
+        let capacity = Arc::new(Capacity::new(&env, &settings, auth.is_some(), counters.clone()));
         let compression = Compression::new(env.clone(), settings.memory.compression);
         let json = JsonSplitter::new(env.clone());
         let last_id = Padded(env.entropy.u64().into());
@@ -98,27 +131,34 @@ impl Dependencies {
             refusals: RefusalLog::new("refused a request"),
             streams: ArcSwapOption::empty(),
             capacity,
-            admission: Admission::default(),
             compression,
             json,
-            counters: Arc::default(),
+            counters,
+            stop: watch::Sender::new(false),
+        };
+        let parts = Parts {
+            shared: Arc::new(shared),
             stats: RequestStats::default(),
             tracer,
             forwarded: TaskTracker::new(),
-            audiences: Default::default(),
-            probe_check: Default::default(),
+            audiences: Arc::default(),
+            probe_check: OnceLock::new(),
             process,
-            stop: watch::Sender::new(false),
             last_id,
         };
-        Frontend { shared: Arc::new(shared), connection: None }
+        Frontend { parts: Arc::new(parts), connection: None }
     }
 }
 
 impl Frontend {
     /// A handle for the requests of one client connection.
     pub(crate) fn for_connection(&self, connection: Arc<ClientConnection>) -> Frontend {
-        Frontend { shared: self.shared.clone(), connection: Some(connection) }
+        Frontend { parts: self.parts.clone(), connection: Some(connection) }
+    }
+
+    /// Generates a request id. The large odd step visits every value and makes consecutive ids look different.
+    fn next_id(&self) -> u64 {
+        self.last_id.0.fetch_add(0x9e37_79b9_7f4a_7c15, Relaxed)
     }
 
     /// Serves the streams of this session from now on; `None` when it has ended.
@@ -128,18 +168,18 @@ impl Frontend {
 
     /// Sets what decides the responses to probes. Only the first call has an effect.
     pub fn set_probe_check(&self, check: ProbeCheck) {
-        self.shared.probe_check.get_or_init(|| check);
+        self.probe_check.get_or_init(|| check);
     }
 
     /// The routes that do not depend on this node.
     pub fn process_routes(&self) -> &ProcessRoutes {
-        &self.shared.process
+        &self.process
     }
 
     /// Reports that `used` of `limit` bytes are in use, besides the resident pages of the `executable`. Call it often,
     /// because it also reclaims memory from slow clients.
     pub fn sample_memory(&self, used: u64, executable: u64, limit: u64) {
-        self.shared.sample_memory(used, executable, limit);
+        self.shared.capacity.sample_memory(used, executable, limit);
     }
 
     /// The counters of what the node does to stay within its memory limit.
@@ -149,12 +189,12 @@ impl Frontend {
 
     /// What the node has refused recently because it was full.
     pub fn overload(&self) -> Overload {
-        self.shared.overload()
+        self.shared.capacity.overload()
     }
 
     /// Whether the node forwards the requests that a policy would redirect.
     pub fn forwards(&self) -> bool {
-        self.shared.settings.routing == crate::Routing::Forward
+        self.shared.settings.routing == Routing::Forward
     }
 
     /// Ends live reads and [`listen`](crate::listen). Requests in flight finish.
@@ -173,22 +213,22 @@ impl Frontend {
     }
 
     /// The counters of the reads behind live readers.
-    pub fn fanout_counters(&self) -> crate::FanoutCounterSnapshot {
-        self.shared.audiences.counters.snapshot()
+    pub fn fanout_counters(&self) -> FanoutCounterSnapshot {
+        self.audiences.counters.snapshot()
     }
 
     /// The trace counters, if traces are on.
     pub fn trace_counters(&self) -> Option<headwater_node_traces::CounterSnapshot> {
-        self.shared.tracer.as_ref().map(Tracer::counters)
+        self.tracer.as_ref().map(Tracer::counters)
     }
 
     /// The latency of the append requests that this node served.
     pub fn append_latency(&self) -> HistogramSnapshot {
-        self.shared.stats.append_latency()
+        self.stats.append_latency()
     }
 
     /// The request latencies, always with the same labels.
     pub fn latencies(&self) -> Vec<RequestLatency> {
-        self.shared.stats.latencies()
+        self.stats.latencies()
     }
 }

@@ -2,10 +2,11 @@
 
 use crate::access::WakeEvent;
 use crate::channel;
+use crate::exchange::upload::Source;
 use crate::fanout::upstream;
-use crate::frontend::{Frontend, starting};
+use crate::frontend::Frontend;
+use crate::frontend::respond::starting;
 use crate::request::Sender;
-use crate::upload::Source;
 use headwater_node_env::{BoxFuture, count};
 use headwater_node_peer::ForwardBody;
 use headwater_node_subscriptions::WAKE_METHOD;
@@ -32,8 +33,10 @@ impl Frontend {
     /// Handles a request that another node forwarded.
     pub fn serve_forward(&self, request: Request<Incoming>) -> BoxFuture<'_, Response<ForwardBody>> {
         match request.method().as_str() {
-            channel::METHOD => Box::pin(async { channel::serve(self.clone(), request.into_body()) }),
-            upstream::METHOD => Box::pin(upstream::serve(&self.shared, request.into_parts().0.headers)),
+            channel::METHOD => Box::pin(async { super::channel::serve(self.clone(), request.into_body()) }),
+            upstream::METHOD => {
+                Box::pin(upstream::serve(&self.shared, &self.audiences, request.into_parts().0.headers))
+            }
             _ => Box::pin(self.respond_to_peer(request)),
         }
     }
@@ -44,8 +47,8 @@ impl Frontend {
             *request.method_mut() = Method::POST;
             request.extensions_mut().insert(WakeEvent);
         }
-        let in_flight = self.shared.forwarded.token();
-        let charge = self.shared.admit_request(&request, None);
+        let in_flight = self.forwarded.token();
+        let charge = self.shared.capacity.admit_request(&request, None);
         let response = self.clone().respond(Sender::Peer, request.map(Source::Wire), charge).await;
         // The request ends with the body of its response.
         let ends = move |error| {
@@ -57,7 +60,7 @@ impl Frontend {
 
     /// Waits for all forwarded requests to finish.
     pub async fn relayed_end(&self) {
-        self.shared.forwarded.close();
-        self.shared.forwarded.wait().await;
+        self.forwarded.close();
+        self.forwarded.wait().await;
     }
 }

@@ -1,7 +1,8 @@
 //! The entry point of every request, and what is done to every response.
 
-use super::Frontend;
 use super::detach::DetachOnDrop;
+use super::{Frontend, batch};
+use crate::access;
 use crate::body::Body;
 use crate::capacity::memory::Pressure;
 use crate::capacity::{Abort, RequestCharge};
@@ -9,17 +10,18 @@ use crate::conn::chunked;
 use crate::cors::Pages;
 use crate::error::Problem;
 use crate::exchange::Exchange;
-use crate::handlers::{batch, live};
+use crate::exchange::upload::Source;
 use crate::observation::Observation;
+use crate::policy::PolicyInput;
 use crate::process::probe::Probe;
+use crate::process::public_admin::Caller;
 use crate::request::present::Present;
 use crate::request::{Sender, is_event_source, loggable_target, user_agent, wants_events};
-use crate::route::PolicyInput;
-use crate::upload::Source;
-use crate::{access, response};
+use crate::response::{self, live};
 use futures_util::future::Either;
 use headwater_node_env::{count, limit_disk_reads};
 use headwater_node_peer::ForwardBody;
+use headwater_node_policy::RequestSource;
 use headwater_node_protocol::headers::names;
 use headwater_node_protocol::limits::REQUEST_TIMEOUT;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version, header, request};
@@ -33,7 +35,7 @@ use tracing::Instrument;
 impl Frontend {
     /// Handles a client request.
     pub fn handle(&self, request: Request<Incoming>) -> impl Future<Output = Response<Body>> + Send + use<> {
-        let charge = self.shared.admit_request(&request, self.connection.as_ref());
+        let charge = self.shared.capacity.admit_request(&request, self.connection.as_ref());
         let is_batch = batch::is_batch_path(request.uri().path());
         let respond = || self.clone().respond(Sender::Client, request.map(Source::Wire), charge);
         if is_batch {
@@ -45,7 +47,7 @@ impl Frontend {
     }
 
     /// `charge` is `None` if the node has no memory limit, or if a batch has reserved the request's memory.
-    pub(crate) async fn respond(
+    pub(super) async fn respond(
         self,
         sender: Sender,
         request: Request<Source>,
@@ -57,8 +59,8 @@ impl Frontend {
         let is_embedded = !matches!(body, Source::Wire(_));
         let present = Present::of(&head.headers);
         let id = match present.request_id {
-            true => response::request_id(&head.headers, || self.shared.next_id()),
-            false => response::new_request_id(self.shared.next_id()),
+            true => response::request_id(&head.headers, || self.next_id()),
+            false => response::new_request_id(self.next_id()),
         };
 
         if sender == Sender::Client {
@@ -67,10 +69,11 @@ impl Frontend {
                 response.body_mut().hold(charge);
                 return response;
             }
-            if let Some(admin) = self.shared.process.admin_for(&head).filter(|_| is_admitted)
+            if let Some(admin) = self.process.admin_for(&head).filter(|_| is_admitted)
                 && let Source::Wire(body) = body
             {
-                let mut response = admin.respond(head, body, id, Some(self.clone())).await;
+                let caller = self.admin_caller(&head);
+                let mut response = admin.respond(head, body, id, Some(caller)).await;
                 response.body_mut().hold(charge.map(RequestCharge::for_response));
                 return response;
             }
@@ -80,7 +83,7 @@ impl Frontend {
             }
         }
 
-        let mut observation = Observation::start(&self.shared.env, self.shared.tracer.as_ref(), &head, &id);
+        let mut observation = Observation::start(&self.shared.env, self.tracer.as_ref(), &head, &id);
         let deadline = match body {
             Source::Entry { deadline, .. } => deadline,
             _ => observation.started + self.timeout(sender, &head.headers),
@@ -96,10 +99,10 @@ impl Frontend {
 
         let result = if !(is_admitted && exchange.reserve_window()) {
             exchange.upload.abandon();
-            Err(self.shared.refuse_request())
+            Err(self.shared.capacity.refuse_request())
         } else if self.is_last_read(&head) && wants_events(&head) {
             // Unlike events, this response has a length, and so can announce the close.
-            Ok(live::reconnect(self.shared.retry()))
+            Ok(live::reconnect(self.shared.capacity.retry()))
         } else {
             // Pinned first, because each wrapper would copy it.
             let handler = pin!(self.dispatch(sender, &head, &id, &mut exchange, &mut observation));
@@ -113,9 +116,12 @@ impl Frontend {
         let id = (!is_embedded).then_some(id);
         self.finish_response(&mut response, sender, &head, id, &mut exchange);
         exchange.drain_body().await;
-        observation.finish(&self.shared.env, &self.shared.stats, response.status());
+        observation.finish(&self.shared.env, &self.stats, response.status());
 
-        if !is_admitted && head.version == Version::HTTP_2 && self.shared.has_pressure(Pressure::Critical) {
+        if !is_admitted
+            && head.version == Version::HTTP_2
+            && self.shared.capacity.has_pressure(Pressure::Critical)
+        {
             // The client can leave a body unread, and so keep the request's memory.
             *response.body_mut() = Body::Empty;
         }
@@ -124,9 +130,15 @@ impl Frontend {
         response
     }
 
+    fn admin_caller(&self, head: &request::Parts) -> Caller {
+        let address = self.input(Sender::Client, head).client();
+        Caller { capacity: self.shared.capacity.clone(), connection: self.connection.clone(), address }
+    }
+
     fn respond_to_probe(&self, probe: Probe, head: &request::Parts, id: HeaderValue) -> Response<Body> {
-        let mut response = self.shared.process.probe(probe, self.shared.probe_check.get(), &head.method);
-        let pages = Pages::of(&self.shared.settings, &head.headers, Present::of(&head.headers));
+        let mut response = self.process.probe(probe, self.probe_check.get(), &head.method);
+        let pages =
+            Pages::of(&self.shared.settings, &head.headers, head.headers.contains_key(header::ORIGIN));
         response::finish(&mut response, id, pages);
         response
     }
@@ -144,7 +156,7 @@ impl Frontend {
     }
 
     /// A request and its origin, with the path as it was sent.
-    pub(crate) fn input<'a>(&'a self, sender: Sender, head: &'a request::Parts) -> PolicyInput<'a> {
+    pub(super) fn input<'a>(&'a self, sender: Sender, head: &'a request::Parts) -> PolicyInput<'a> {
         let connection = self.connection.as_deref();
         PolicyInput { shared: &self.shared, sender, connection, head, path: head.uri.path() }
     }
@@ -156,7 +168,7 @@ impl Frontend {
 
         if (problem.is_retryable() || problem.is_throttled()) && is_event_source(head) {
             count(&self.shared.counters.put_off);
-            return live::reconnect(self.shared.retry());
+            return live::reconnect(self.shared.capacity.retry());
         }
 
         // The Rust client reads the problem's code, and its released versions expect the ordinary statuses.
@@ -207,7 +219,7 @@ impl Frontend {
 
         if let Some(id) = id {
             let pages = match sender {
-                Sender::Client => Pages::of(&self.shared.settings, &head.headers, exchange.present),
+                Sender::Client => Pages::of(&self.shared.settings, &head.headers, exchange.present.origin),
                 // The forwarding node decides.
                 Sender::Peer => Pages::Any,
             };
@@ -255,7 +267,7 @@ impl Frontend {
                 // A channel's task also runs other requests.
                 None => Abort::of_this_peer_response().filter(|_| !is_embedded),
             };
-            self.shared.hold_response(response.body_mut(), reservation, abort);
+            self.shared.capacity.hold_response(response.body_mut(), reservation, abort);
         }
 
         let reader = exchange.reader.take();
@@ -305,12 +317,12 @@ impl Frontend {
     /// A client that was there before the node became crowded keeps its connection, because it might not get another.
     fn is_crowding(&self) -> bool {
         let Some(connection) = self.connection.as_deref() else { return false };
-        connection.is_reserved.load(Relaxed) && self.shared.crowded(connection).is_some()
+        connection.is_reserved.load(Relaxed) && self.shared.capacity.crowded(connection).is_some()
     }
 }
 
 /// The response to a request that is forwarded to a node that is starting.
-pub fn starting(method: &Method) -> Response<ForwardBody> {
+pub(super) fn starting(method: &Method) -> Response<ForwardBody> {
     peer_response(Problem::no_owner("this node is starting"), method).map(BodyExt::boxed_unsync)
 }
 

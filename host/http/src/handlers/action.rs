@@ -8,9 +8,11 @@ use crate::body::Body;
 use crate::error::Problem;
 use crate::etag;
 use crate::exchange::Exchange;
+use crate::forward::{Resends, forward};
+use crate::policy::PolicyInput;
 use crate::request::Sender;
+use crate::request::path::{RENEW, TRIM};
 use crate::response;
-use crate::route::{PolicyInput, Resends, forward};
 use crate::shared::Shared;
 use crate::target::Target;
 use headwater_node_auth::Permission;
@@ -23,10 +25,6 @@ use headwater_node_stream::ReadFrom;
 use http::{HeaderValue, Method, Response, StatusCode, request};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// What follows the reserved segment.
-pub(crate) const TRIM: &str = "trim";
-pub(crate) const RENEW: &str = "renew";
 
 #[derive(Clone, Copy, PartialEq)]
 enum Action {

@@ -1,8 +1,8 @@
 //! Reads with `tail`, `since` or `before`. See `docs/design/requests.md`.
 
 use super::stream::{Failure, Handler};
-use crate::access::Credential;
 use crate::body::Body;
+use crate::credential::Credential;
 use crate::error::Problem;
 use crate::target::Target;
 use headwater_node_auth::Denial;

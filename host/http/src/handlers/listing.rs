@@ -1,9 +1,9 @@
 //! `GET {root}/__ds/streams`: lists streams by prefix. Any node serves it.
 
-use super::subscriptions::json_response;
 use crate::body::Body;
 use crate::error::Problem;
 use crate::exchange::Exchange;
+use crate::response::json_response;
 use crate::shared::Shared;
 use headwater_node_auth::{Denial, Grant, Permission};
 use headwater_node_metadata::storage::Order;
@@ -81,12 +81,12 @@ pub(crate) async fn list(
             let view = shared.log.view();
             let page = Page::find(&view, &query, &prefix, grant);
             let bytes = page.size();
-            if shared.try_reserve_response(&mut exchange.response_memory, bytes) {
+            if shared.capacity.try_reserve_response(&mut exchange.response_memory, bytes) {
                 break page.response(&view);
             }
             bytes
         };
-        exchange.response_memory = shared.reserve_response(bytes, deadline).await?;
+        exchange.response_memory = shared.capacity.reserve_response(bytes, deadline).await?;
     };
 
     let archived = shared.with_deadline(deadline, shared.log.archive_observable()).await?;

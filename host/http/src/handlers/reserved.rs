@@ -1,14 +1,16 @@
 //! Authorizes requests to `{root}/__ds/…` and selects their handler.
 
-use super::{action, batch, listing, signed_url, subscriptions, usage};
-use crate::access::{self, Credential, Gate};
+use super::{action, listing, signed_url, subscriptions, usage};
+use crate::access::{self, Gate};
 use crate::body::Body;
 use crate::capacity::Origin;
+use crate::credential::Credential;
 use crate::error::Problem;
 use crate::exchange::Exchange;
 use crate::ignored;
+use crate::policy::PolicyInput;
 use crate::request::Sender;
-use crate::route::PolicyInput;
+use crate::request::path::{BATCH, RENEW, TRIM};
 use crate::shared::Shared;
 use headwater_node_protocol::limits::MAX_NAME;
 use headwater_node_protocol::name::BadName;
@@ -17,8 +19,7 @@ use http::{HeaderValue, Method, Response, StatusCode};
 use std::sync::Arc;
 
 /// The routes that are no part of subscriptions.
-const ROUTES: [&str; 6] =
-    [batch::PATH, action::TRIM, action::RENEW, listing::PATH, usage::PATH, signed_url::PATH];
+const ROUTES: [&str; 6] = [BATCH, TRIM, RENEW, listing::PATH, usage::PATH, signed_url::PATH];
 
 pub(crate) async fn handle(
     shared: &Arc<Shared>,
@@ -50,7 +51,7 @@ pub(crate) async fn handle(
     exchange.credential = grant.clone().map(|grant| Credential::new(grant, sender == Sender::Client));
     ignored::refuse(head, Some(rest), exchange).await?;
 
-    if matches!(rest, action::TRIM | action::RENEW) {
+    if matches!(rest, TRIM | RENEW) {
         let mut result = action::handle(shared, input, root, rest, id, exchange).await;
         shared.report_outage(&mut result);
         return result;
@@ -100,8 +101,10 @@ pub(crate) async fn handle(
 
     // A change has already taken effect, so only a read can be refused.
     let bytes = result.as_ref().map_or(0, |response| Origin::Local.memory_of(response));
-    if !shared.try_reserve_response(&mut exchange.response_memory, bytes) && head.method == Method::GET {
-        return Err(shared.refuse_response());
+    if !shared.capacity.try_reserve_response(&mut exchange.response_memory, bytes)
+        && head.method == Method::GET
+    {
+        return Err(shared.capacity.refuse_response());
     }
     result
 }

@@ -1,8 +1,8 @@
 //! `POST {root}/__ds/signed-urls`: issues a short-lived read URL. Any node serves it.
 
-use super::subscriptions::json_response;
 use crate::body::Body;
 use crate::error::Problem;
+use crate::response::json_response;
 use headwater_node_auth::signature::{MAX_LIFETIME, PARAMETER};
 use headwater_node_auth::{Authenticator, Grant};
 use headwater_node_metadata::canonical_name;

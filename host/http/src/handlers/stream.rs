@@ -4,17 +4,19 @@
 
 use super::data;
 use super::if_match::IfMatch;
-use crate::access::{Credential, WakeEvent, pace_uncompressed};
+use crate::access::{WakeEvent, pace_uncompressed};
 use crate::body::Body;
 use crate::compression;
+use crate::credential::Credential;
 use crate::error::Problem;
 use crate::etag;
 use crate::exchange::Exchange;
-use crate::request::spelling;
+use crate::exchange::upload::KeepAlive;
+use crate::fanout::Audiences;
+use crate::request::{StreamRequest, spelling};
 use crate::response;
 use crate::shared::Shared;
 use crate::target::Target;
-use crate::upload::KeepAlive;
 use futures_util::future::Either;
 use headwater_node_metadata::decision::PlacementCause;
 use headwater_node_metadata::{CloseOptions, CloseReason, Digest, NodeId, Position, Retention, StreamId};
@@ -23,7 +25,7 @@ use headwater_node_protocol::history::History;
 use headwater_node_protocol::json::EmptyArray;
 use headwater_node_protocol::media::is_json;
 use headwater_node_protocol::offset::{Lineage, Offset, Token};
-use headwater_node_protocol::query::{self, Live, Query};
+use headwater_node_protocol::query::{self, Live};
 use headwater_node_stream::quota::Enforcement;
 use headwater_node_stream::{
     Append, Create, Created, ForkFrom, Info, NOWHERE, Read, ReadFrom, StreamError, Streams,
@@ -245,16 +247,17 @@ impl Handler<'_> {
     pub(crate) async fn read(
         &self,
         exchange: &mut Exchange,
-        query: Query,
-        history: Option<&History>,
+        request: &StreamRequest,
         target: &Target,
+        audiences: &Arc<Audiences>,
     ) -> HandlerResult {
-        match query.live {
+        let offset = request.query.offset;
+        match request.query.live {
             Live::No => {
-                let from = self.begin(query.offset, target).await?;
-                self.catch_up(from, history, target, exchange.credential.as_mut()).await
+                let from = self.begin(offset, target).await?;
+                self.catch_up(from, request.history.as_deref(), target, exchange.credential.as_mut()).await
             }
-            Live::LongPoll | Live::Sse => self.tail(exchange, query, history, target, None).await,
+            Live::LongPoll | Live::Sse => self.tail(exchange, request, offset, target, audiences, None).await,
         }
     }
 

@@ -1,8 +1,8 @@
 //! `GET {root}/__ds/usage`: the usage and quotas of a prefix. Any node serves it.
 
-use super::subscriptions::json_response;
 use crate::body::Body;
 use crate::error::Problem;
+use crate::response::json_response;
 use crate::shared::Shared;
 use headwater_node_admin_api::tenants::{UsageQuery, UsageReport, without_slash};
 use headwater_node_auth::{Denial, Grant, Permission, Prefix};

@@ -5,7 +5,7 @@
 
 use crate::body::Body;
 use crate::error::{Problem, RETRY_AFTER};
-use crate::handlers::subscriptions::json_response;
+use crate::response::json_response;
 use headwater_node_protocol::headers;
 use http::{Method, Response, StatusCode, request};
 use serde_json::json;

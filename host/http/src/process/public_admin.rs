@@ -4,14 +4,12 @@
 //! a page in a stream would share its origin and could read its token.
 
 use crate::body::Body;
-use crate::capacity::ALLOWANCE;
-use crate::capacity::Abort;
+use crate::capacity::overload::ClientConnection;
+use crate::capacity::{ALLOWANCE, Abort, Capacity};
 use crate::error::{Problem, RETRY_AFTER};
-use crate::frontend::Frontend;
-use crate::request::{Sender, check_target};
+use crate::request::check_target;
 use crate::response::{CROSS_ORIGIN_RESOURCE_POLICY, NO_STORE};
 use headwater_node_env::BoxFuture;
-use headwater_node_policy::RequestSource;
 use headwater_node_protocol::headers::{check_framing, names};
 use headwater_node_protocol::public_admin::{ADMIN, API, PREFIX};
 use http::{HeaderValue, Method, Request, Response, Uri, header, request};
@@ -35,6 +33,13 @@ pub type AdminService = dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response
 #[derive(Clone, Copy)]
 pub struct ClientAddress(pub IpAddr);
 
+/// The client of an admin request, on a connection that a node has accepted.
+pub(crate) struct Caller {
+    pub capacity: Arc<Capacity>,
+    pub connection: Option<Arc<ClientConnection>>,
+    pub address: Option<IpAddr>,
+}
+
 /// A handle to the admin API. It is weak, because that API owns the frontend.
 #[derive(Clone)]
 pub struct PublicAdmin {
@@ -54,17 +59,17 @@ impl PublicAdmin {
         }
     }
 
-    /// `frontend` is `None` on a connection that no node has accepted.
+    /// `caller` is `None` on a connection that no node has accepted.
     pub(crate) fn respond(
         self,
         head: request::Parts,
         body: Incoming,
         id: HeaderValue,
-        frontend: Option<Frontend>,
+        caller: Option<Caller>,
     ) -> BoxFuture<'static, Response<Body>> {
         Box::pin(async move {
             let method = head.method.clone();
-            let result = self.call(head, body, frontend).await;
+            let result = self.call(head, body, caller).await;
             let mut response = result.unwrap_or_else(|problem| problem.into_response(&method));
             let headers = response.headers_mut();
             headers.insert(API, ADMIN);
@@ -80,7 +85,7 @@ impl PublicAdmin {
         self,
         mut head: request::Parts,
         body: Incoming,
-        frontend: Option<Frontend>,
+        caller: Option<Caller>,
     ) -> Result<Response<Body>, Problem> {
         check_framing(&head)?;
         check_target(&head)?;
@@ -91,14 +96,14 @@ impl PublicAdmin {
         let Some(service) = self.service.upgrade() else {
             return Err(Problem::unavailable("the node is stopping, or is standing by", RETRY_AFTER));
         };
-        if let Some(client) = frontend.as_ref().and_then(|it| it.input(Sender::Client, &head).client()) {
+        if let Some(client) = caller.as_ref().and_then(|caller| caller.address) {
             head.extensions.insert(ClientAddress(client));
         }
         head.uri = without_prefix(&head.uri).expect("the rest of an admin path is a valid target");
         let mut response = service(Request::from_parts(head, body)).await;
 
-        if let Some(frontend) = frontend {
-            reserve_response(&frontend, &mut response, is_read).await?;
+        if let Some(caller) = caller {
+            reserve_response(&caller, &mut response, is_read).await?;
         }
         Ok(response)
     }
@@ -115,20 +120,19 @@ impl PublicAdmin {
 
 /// Reserves the memory of a buffered response. Only a read is refused, because a change has already taken effect.
 async fn reserve_response(
-    frontend: &Frontend,
+    caller: &Caller,
     response: &mut Response<Body>,
     is_read: bool,
 ) -> Result<(), Problem> {
-    let shared = &frontend.shared;
     let bytes = response.body().size_hint().lower() as usize;
     let mut reservation = None;
-    if !shared.try_reserve_response(&mut reservation, bytes) && is_read {
-        reservation = shared.reserve_response(bytes, std::time::Duration::MAX).await?;
+    if !caller.capacity.try_reserve_response(&mut reservation, bytes) && is_read {
+        reservation = caller.capacity.reserve_response(bytes, std::time::Duration::MAX).await?;
     }
 
     if let Some(reservation) = reservation {
-        let abort = frontend.connection.as_ref().map(Abort::of_this_response);
-        shared.hold_response(response.body_mut(), reservation, abort);
+        let abort = caller.connection.as_ref().map(Abort::of_this_response);
+        caller.capacity.hold_response(response.body_mut(), reservation, abort);
     }
     Ok(())
 }

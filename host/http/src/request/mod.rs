@@ -1,5 +1,7 @@
 //! Parses the parts of a request that do not depend on the stream. Pure.
 
+pub(crate) mod forwarded;
+pub(crate) mod path;
 pub(crate) mod present;
 pub(crate) mod spelling;
 pub(crate) mod user_agent;

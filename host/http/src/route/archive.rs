@@ -3,9 +3,7 @@
 use super::Router;
 use crate::body::Body;
 use crate::error::Problem;
-use crate::shared::Shared;
 use crate::target::Target;
-use headwater_node_metadata::{Retention, StreamId};
 use headwater_node_policy::Operation;
 use headwater_node_protocol::offset::Offset;
 use http::Response;
@@ -38,20 +36,5 @@ impl Router<'_> {
             _ => true,
         };
         self.shared.is_ahead_of_archive(target.map(|target| target.id), reveals_start)
-    }
-}
-
-impl Shared {
-    /// Once a stream is archived, only its deletion, start and retention can be ahead of the archive.
-    pub(crate) fn is_ahead_of_archive(&self, stream: Option<StreamId>, reveals_start: bool) -> bool {
-        let view = self.log.view();
-        let stream = stream.and_then(|id| view.stream(id));
-        let Some(stream) = stream.filter(|stream| !stream.deleted && !stream.damaged) else { return true };
-
-        // Opening a stream waits for the archive.
-        let is_open = || self.streams.load().as_ref().is_some_and(|streams| streams.is_open(stream.id));
-        let is_archived = self.log.is_archived(stream.offsets) || is_open();
-        !is_archived
-            || (reveals_start && (stream.start.0 > 0 || view.retention(stream.id) != Retention::default()))
     }
 }

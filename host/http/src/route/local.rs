@@ -28,7 +28,10 @@ impl Router<'_> {
         }
 
         match self.request.operation {
-            Operation::Create if known.is_none() => self.shared.admit_new_stream(self.input.path)?,
+            Operation::Create if known.is_none() => {
+                let long_names = || self.shared.log.view().resident_long_name_bytes();
+                self.shared.capacity.admit_new_stream(self.input.path, long_names)?;
+            }
             Operation::Tail => self.admit_reader()?,
             _ => {}
         }
@@ -65,8 +68,7 @@ impl Router<'_> {
             (Operation::Inspect, Some(target)) => boxed(|| handler.inspect(target)).await,
             (Operation::Delete, Some(target)) => boxed(|| handler.delete(target)).await,
             (Operation::Read | Operation::Tail, Some(target)) => {
-                let history = self.request.history.as_deref();
-                boxed(|| handler.read(self.exchange, self.request.query, history, target)).await
+                boxed(|| handler.read(self.exchange, &self.request, target, self.audiences)).await
             }
         }?;
 

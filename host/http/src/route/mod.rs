@@ -1,34 +1,26 @@
-//! Routes a stream request. `step.rs` and `validate.rs` decide, and [`Router`] does the I/O.
+//! Routes a stream request. The policy and `step.rs` decide, and [`Router`] does the I/O.
 
 mod archive;
-mod call;
-mod client_address;
-mod forward;
-mod input;
 mod local;
 mod redirect;
 mod relay;
 mod remote;
-mod resend;
 mod reserve;
 mod step;
-mod validate;
-
-pub(crate) use client_address::CLIENT;
-pub(crate) use forward::forward;
-pub(crate) use forward::{passed_on, requested_host};
-pub(crate) use input::PolicyInput;
-pub(crate) use resend::{Resends, Setback};
-pub(crate) use validate::owner_of;
 
 use crate::body::Body;
 use crate::error::{Problem, RETRY_AFTER};
 use crate::exchange::Exchange;
+use crate::fanout::Audiences;
+use crate::forward::Resends;
 use crate::handlers::stream::Failure;
 use crate::observation::Observation;
+use crate::policy::PolicyInput;
+use crate::policy::validate::{self, Route};
+use crate::quota;
 use crate::request::StreamRequest;
-use crate::shared::Shared;
-use crate::target::Target;
+use crate::shared::{Shared, VIEW_POLL};
+use crate::target::{self, Target};
 use headwater_node_env::{boxed, count};
 use headwater_node_metadata::{Digest, Effective, NodeId, Stream, View};
 use headwater_node_policy::{Action, Decision, Ownership};
@@ -37,17 +29,15 @@ use http::{HeaderValue, Response, request};
 use std::sync::Arc;
 use std::time::Duration;
 use step::{Attempts, Facts, Retry, Step};
-use validate::Route;
 
 /// How long requests wait for a failover after an owner has become unreachable. If none happens, the fault may be in
 /// this node's own link, so requests are sent to the owner again.
 const FAILOVER_WAIT: Duration = Duration::from_secs(3);
-/// How often a waiting request checks which nodes are reachable.
-const FAILOVER_POLL: Duration = Duration::from_millis(100);
 
 /// One request being routed.
 pub(crate) struct Router<'a> {
     pub shared: &'a Arc<Shared>,
+    pub audiences: &'a Arc<Audiences>,
     pub input: PolicyInput<'a>,
     pub head: &'a request::Parts,
     pub id: &'a HeaderValue,
@@ -163,7 +153,7 @@ impl Router<'_> {
         // A new fork is created by the owner of its source.
         let subject = stream.or_else(|| view.stream_by_name(&self.request.fork.as_ref()?.source));
         let effective = subject.map_or(Effective::Unregistered, |stream| view.effective(stream));
-        let ownership = validate::ownership(effective);
+        let ownership = target::ownership(effective);
 
         let route = self.input.route(view, operation, ownership)?;
         if let Some(fork) = &self.request.fork {
@@ -181,7 +171,7 @@ impl Router<'_> {
             operation,
             decision: if reopens_here { Decision::Here } else { route.action.decision() },
             exists: stream.is_some(),
-            has_owner: validate::owner(ownership).is_some(),
+            has_owner: target::owner(ownership).is_some(),
             needs_placement: has_to_be_placed(view, effective, here)
                 && stream.is_some_and(|stream| validate::needs_owner(operation, stream)),
             view_is_behind: view.index() < self.shared.watermarks.heard(),
@@ -202,7 +192,10 @@ impl Router<'_> {
     /// Admits a live read once, however often it is routed.
     fn admit_reader(&mut self) -> Result<(), Problem> {
         if self.exchange.reader.is_none() {
-            let reader = self.shared.admit_reader(self.input, self.exchange.credential.as_ref())?;
+            // First, so that a refused reader displaces nobody.
+            let slot = quota::accounts(self.input).admit_reader()?;
+            let holder = self.exchange.credential.as_ref().map(|credential| credential.grant.holder());
+            let reader = self.shared.capacity.admit_reader(slot, self.head, self.input.connection, holder)?;
             self.exchange.reader = Some(Box::new(reader));
         }
         Ok(())
@@ -228,10 +221,10 @@ impl Router<'_> {
 
         loop {
             let left = self.exchange.deadline().saturating_sub(env.clock.monotonic());
-            match env.timeout(left.min(FAILOVER_POLL), views.wait_for(|index| *index >= watermark)).await {
+            match env.timeout(left.min(VIEW_POLL), views.wait_for(|index| *index >= watermark)).await {
                 Some(Ok(_)) => return Ok(()),
                 // A node that is cut off from the leader still hears of entries from other peers.
-                None if left > FAILOVER_POLL && !self.shared.is_cut_off() => {}
+                None if left > VIEW_POLL && !self.shared.is_cut_off() => {}
                 _ => {
                     return Err(Problem::unavailable(
                         "this node's view of the cluster is behind",
@@ -240,13 +233,5 @@ impl Router<'_> {
                 }
             }
         }
-    }
-}
-
-impl Shared {
-    /// Waits briefly for a view after the one with this index.
-    pub(crate) async fn wait_for_view(&self, seen: u64) {
-        let mut views = self.log.views();
-        self.env.timeout(FAILOVER_POLL, views.wait_for(|index| *index > seen)).await;
     }
 }

@@ -15,7 +15,6 @@ use crate::target::Target;
 use headwater_node_metadata::{NodeId, StreamId};
 use headwater_node_protocol::headers::{self, names};
 use headwater_node_protocol::offset::{self, Offset};
-use headwater_node_protocol::query::Query;
 use http::{Response, StatusCode};
 
 type Outcome = Result<Response<Body>, Problem>;
@@ -24,7 +23,7 @@ impl Router<'_> {
     pub(super) async fn relay_long_poll(&mut self, stream: Option<StreamId>, owner: NodeId) -> Outcome {
         // Its history is one response, and the client's next request has an offset.
         if self.request.history.is_none()
-            && let Some(outcome) = self.try_relay(owner, self.request.query, false).await
+            && let Some(outcome) = self.try_relay(owner, self.request.query.offset, false).await
         {
             return outcome;
         }
@@ -35,9 +34,9 @@ impl Router<'_> {
     }
 
     pub(super) async fn relay_events(&mut self, owner: NodeId) -> Outcome {
-        let mut query = self.request.query;
+        let mut offset = self.request.query.offset;
         if self.request.history.is_none()
-            && let Some(outcome) = self.try_relay(owner, query, false).await
+            && let Some(outcome) = self.try_relay(owner, offset, false).await
         {
             return outcome;
         }
@@ -46,19 +45,19 @@ impl Router<'_> {
         {
             let response = self.ask_for_start(owner).await?;
             if let Some(start) = start_of(&response) {
-                query.offset = start;
+                offset = start;
             } else if !has_events(&response) {
                 return Ok(response);
             }
         }
 
         // If this view is behind, or a trim or a move has come between, the request is routed again.
-        let outcome = self.try_relay(owner, query, true).await;
+        let outcome = self.try_relay(owner, offset, true).await;
         outcome.unwrap_or_else(|| Err(Problem::no_owner("the stream moved or changed during the request")))
     }
 
     /// Returns `None` if the owner must see the request. `is_accepted` says that it has just done so.
-    async fn try_relay(&mut self, owner: NodeId, query: Query, is_accepted: bool) -> Option<Outcome> {
+    async fn try_relay(&mut self, owner: NodeId, offset: Offset, is_accepted: bool) -> Option<Outcome> {
         let shared = self.shared;
         let head = self.head;
         let target = Target::find(&shared.log.view(), head.uri.path())?;
@@ -67,22 +66,21 @@ impl Router<'_> {
         let is_foreign =
             |offset| matches!(offset, Offset::Token(token) if token.position(&target.lineage).is_err());
         let resumed = headers::last_event_id(&head.headers).ok()?;
-        if is_foreign(query.offset) || resumed.is_some_and(is_foreign) {
+        if is_foreign(offset) || resumed.is_some_and(is_foreign) {
             return None;
         }
 
         let streams = shared.streams.load_full()?;
         let handler = Handler { shared, streams: &streams, head, deadline: self.exchange.deadline() };
-        let history = self.request.history.as_deref();
-        let mut reader = Reader::new(shared, &target);
+        let has_history = self.request.history.is_some();
+        let mut reader = Reader::new(shared, self.audiences, &target);
         reader.is_accepted = is_accepted;
 
-        match handler.tail(self.exchange, query, history, &target, Some((reader, owner))).await {
+        let relayed = Some((reader, owner));
+        match handler.tail(self.exchange, &self.request, offset, &target, self.audiences, relayed).await {
             Ok(response) => Some(Ok(response)),
             // A trim has overtaken the start, which the owner then resolves again.
-            Err(Failure::Problem(problem)) if history.is_some() && problem.status() == StatusCode::GONE => {
-                None
-            }
+            Err(Failure::Problem(problem)) if has_history && problem.status() == StatusCode::GONE => None,
             Err(Failure::Problem(problem)) => Some(Err(problem)),
             Err(Failure::Moved(_)) => None,
         }

@@ -1,15 +1,16 @@
 //! Sends a request to another node, by redirect where that is safe and by forwarding otherwise.
 
-use super::validate::Route;
-use super::{Router, Setback, forward, redirect};
+use super::{Router, redirect};
 use crate::body::Body;
 use crate::error::{OWNER_UNREACHABLE, Problem, RETRY_AFTER};
+use crate::exchange::upload::Upload;
+use crate::forward;
 use crate::observation::Handling;
-use crate::request::spelling;
+use crate::policy::validate::Route;
 use crate::request::user_agent::{self, FOLLOW_REDIRECTS};
-use crate::request::{Sender, is_event_source};
+use crate::request::{Sender, is_event_source, spelling};
+use crate::setback::Setback;
 use crate::settings::Routing;
-use crate::upload::Upload;
 use headwater_node_env::{add, boxed, count};
 use headwater_node_metadata::{Effective, NodeId, StreamEpoch, StreamId, View};
 use headwater_node_policy::{Action, Decision, Operation, RequestSource};

@@ -30,15 +30,17 @@ impl Router<'_> {
             Origin::Local
         };
         let bytes = origin.memory_of(response);
-        (!self.shared.try_reserve_response(&mut self.exchange.response_memory, bytes)).then_some(bytes)
+        let has_room = self.shared.capacity.try_reserve_response(&mut self.exchange.response_memory, bytes);
+        if has_room { None } else { Some(bytes) }
     }
 
     pub(super) async fn wait_for_memory(&mut self, bytes: usize) -> Result<(), Problem> {
         // Repeating it here would resolve `now` again, and silently skip the data.
         if self.request.query.offset == Offset::Now {
-            return Err(self.shared.refuse_response());
+            return Err(self.shared.capacity.refuse_response());
         }
-        self.exchange.response_memory = self.shared.reserve_response(bytes, self.exchange.deadline()).await?;
+        self.exchange.response_memory =
+            self.shared.capacity.reserve_response(bytes, self.exchange.deadline()).await?;
         Ok(())
     }
 }

@@ -1,32 +1,31 @@
 //! Handlers of long-polls and SSE reads, on the stream's owner or on a node that relays the stream.
 
-mod cursor;
 mod sse;
-
-pub(crate) use cursor::poll_again;
-pub(crate) use cursor::{cursor, reconnect, retry};
 
 use super::data;
 use super::stream::{Failure, Handler};
-use crate::access::{Credential, limit_wait};
+use crate::access::limit_wait;
 use crate::body::Body;
 use crate::capacity;
 use crate::counters::Gauge;
+use crate::credential::Credential;
 use crate::error::{Problem, RETRY_AFTER};
 use crate::exchange::Exchange;
-use crate::fanout::{ReadError, Reader};
-use crate::response;
+use crate::fanout::{Audiences, ReadError, Reader};
+use crate::request::StreamRequest;
+use crate::response::{self, live};
 use crate::target::Target;
 use headwater_node_env::count;
 use headwater_node_metadata::{CloseReason, NodeId, Position};
 use headwater_node_protocol::headers::{self, names};
-use headwater_node_protocol::history::History;
 use headwater_node_protocol::limits::{READ, REQUEST_TIMEOUT};
-use headwater_node_protocol::query::{Live, Query};
+use headwater_node_protocol::offset::Offset;
+use headwater_node_protocol::query::Live;
 use headwater_node_protocol::sse::Encoding;
 use headwater_node_stream::{Read, ReadFrom, Selection, StreamError};
 use http::{HeaderValue, Response, StatusCode, header};
 use sse::{EVENTS, Follower};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Where a live request gets its data.
@@ -40,29 +39,30 @@ enum Origin {
 }
 
 impl Handler<'_> {
-    /// GET with `live`. If the stream is `relayed` from its owner, any `history` begins at the query's offset.
+    /// GET with `live`. If the stream is `relayed` from its owner, any history begins at `offset`.
     pub(crate) async fn tail(
         &self,
         exchange: &mut Exchange,
-        query: Query,
-        history: Option<&History>,
+        request: &StreamRequest,
+        offset: Offset,
         target: &Target,
+        audiences: &Arc<Audiences>,
         relayed: Option<(Reader, NodeId)>,
     ) -> Result<Response<Body>, Failure> {
-        let from = self.begin(query.offset, target).await?;
-        let origin = match (relayed, history) {
+        let from = self.begin(offset, target).await?;
+        let origin = match (relayed, &request.history) {
             (Some((reader, owner)), _) => Origin::Remote(reader, owner),
             (None, Some(history)) => Origin::History(Box::new(self.select(from, history, target).await?)),
             (None, None) => Origin::Local,
         };
-        match query.live {
-            Live::Sse => self.sse(origin, exchange, from, query.cursor, history.is_some(), target).await,
-            _ => self.long_poll(origin, exchange, from, query.cursor, target).await,
+        match request.query.live {
+            Live::Sse => self.sse(origin, exchange, from, request, target, audiences).await,
+            _ => self.long_poll(origin, exchange, from, request.query.cursor, target).await,
         }
     }
 
     fn cursor(&self, client: Option<u64>) -> u64 {
-        cursor(self.shared.env.now_ms(), client, self.shared.env.entropy.u64())
+        live::cursor(self.shared.env.now_ms(), client, self.shared.env.entropy.u64())
     }
 
     fn relay_failed(&self, error: ReadError, target: &Target) -> Failure {
@@ -150,7 +150,8 @@ impl Handler<'_> {
             capacity::Origin::Local
         };
         // A JSON array is one byte longer than its messages.
-        self.shared.try_reserve_response(&mut exchange.response_memory, origin.memory_for(read.len() + 1))
+        let bytes = origin.memory_for(read.len() + 1);
+        self.shared.capacity.try_reserve_response(&mut exchange.response_memory, bytes)
     }
 
     async fn long_poll(
@@ -200,7 +201,7 @@ impl Handler<'_> {
         let reason = self.reason_of(&read, &origin, target)?;
 
         let mut response = match read.is_empty() {
-            true => cursor::nothing_new(&read, &target.lineage, cursor),
+            true => live::nothing_new(&read, &target.lineage, cursor),
             // The client polls again from the next offset, so a cached tail cannot hide appends.
             false => self.cacheable(read, from, false, &target.lineage),
         };
@@ -219,9 +220,9 @@ impl Handler<'_> {
         mut origin: Origin,
         exchange: &Exchange,
         from: ReadFrom,
-        client: Option<u64>,
-        has_history: bool,
+        request: &StreamRequest,
         target: &Target,
+        audiences: &Arc<Audiences>,
     ) -> Result<Response<Body>, Failure> {
         // An event source reconnects with its original query. The event id has its position.
         let resumed = headers::last_event_id(&self.head.headers)?;
@@ -242,11 +243,11 @@ impl Handler<'_> {
             return Ok(response);
         }
 
-        let cursor = self.cursor(client);
+        let cursor = self.cursor(request.query.cursor);
         let reason = self.reason_of(&read, &origin, target)?;
         if resumed.is_some() && read.is_empty() && read.eof {
             // Only 204 stops it from reconnecting.
-            let mut response = cursor::nothing_new(&read, &target.lineage, cursor);
+            let mut response = live::nothing_new(&read, &target.lineage, cursor);
             data::add_close_reason(reason, &mut response);
             return Ok(response);
         }
@@ -255,12 +256,13 @@ impl Handler<'_> {
         count(&self.shared.counters.sse_streams);
         let start = read.start;
         let reader = match origin {
-            Origin::Local | Origin::History(_) => Reader::new(self.shared, target),
+            Origin::Local | Origin::History(_) => Reader::new(self.shared, audiences, target),
             Origin::Remote(reader, _) => reader,
         };
         reader.record_close_reason(reason);
         let follower = Follower::new(self.shared.clone(), reader, target, read, cursor, exchange);
 
+        let has_history = request.history.is_some();
         let mut response = Response::new(follower.into_body(has_history));
         if has_history {
             self.report_start(start, target, &mut response);

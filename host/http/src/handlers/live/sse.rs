@@ -3,7 +3,6 @@
 //! While it waits for its client, a response keeps the rest of a read only if there is memory for that. Otherwise it
 //! keeps just its position, and reads again.
 
-use super::cursor;
 use crate::access::limit_wait;
 use crate::body::{Body, BoxError};
 use crate::capacity::{EventQueue, Origin, Parked, Reservation, SMALL_PIECE, SMALLEST_PIECE};
@@ -11,6 +10,7 @@ use crate::counters::Gauge;
 use crate::error::RETRY_AFTER;
 use crate::exchange::Exchange;
 use crate::fanout::{MAX_PIECE, Next, ReadError, Reader};
+use crate::response::live;
 use crate::shared::Shared;
 use crate::target::Target;
 use bytes::Bytes;
@@ -79,7 +79,7 @@ impl Follower {
         // Jitter spreads the reconnects.
         let env = &shared.env;
         let life = shared.settings.sse_life;
-        let early = cursor::within(life / 6, env.entropy.u64());
+        let early = live::within(life / 6, env.entropy.u64());
         let expired = env.clock.sleep(limit_wait(exchange.credential.as_ref(), env, life - early));
         let interrupted = shared.interruption(exchange.reader.as_deref());
         let ended = async move {
@@ -98,7 +98,7 @@ impl Follower {
             position: read.start,
             up_to_date: false,
             parked: None,
-            queue: EventQueue::new(shared.clone()),
+            queue: EventQueue::new(shared.capacity.clone()),
             ended: Relay::new(Box::pin(ended)),
             cursor,
             reader,
@@ -113,7 +113,7 @@ impl Follower {
     /// The events as the body of a response. With `reports_start`, a control event first gives the offset at which
     /// they begin, because an event source cannot read headers.
     pub(crate) fn into_body(self, reports_start: bool) -> Body {
-        let mut opening = self.shared.retry();
+        let mut opening = self.shared.capacity.retry();
         if reports_start {
             self.encoder
                 .control(State { up_to_date: false, closed: false, cursor: self.cursor }, &mut opening);
@@ -326,28 +326,21 @@ impl Follower {
                 if matches!(error, ReadError::Unavailable(_)) {
                     count(&self.shared.counters.mended);
                 }
-                Box::pin(self.shared.sent_away()).await;
+                Box::pin(Follower::send_away(&self.shared)).await;
                 None
             }
         }
     }
-}
-
-impl Shared {
-    /// The SSE `retry` field that starts a response.
-    pub(crate) fn retry(&self) -> String {
-        cursor::retry(self.counters.live_readers.load(Relaxed), self.env.entropy.u64())
-    }
 
     /// Staggers disconnects so that readers do not all reconnect at once.
-    pub(crate) async fn sent_away(&self) {
-        count(&self.counters.sent_away);
-        let stay = cursor::spread(self.counters.live_readers.load(Relaxed), self.env.entropy.u64());
-        let mut stop = self.stop.subscribe();
+    async fn send_away(shared: &Shared) {
+        count(&shared.counters.sent_away);
+        let stay = live::spread(shared.counters.live_readers.load(Relaxed), shared.env.entropy.u64());
+        let mut stop = shared.stop.subscribe();
         tokio::select! {
             biased;
             _ = stop.wait_for(|stop| *stop) => {}
-            () = self.env.clock.sleep(stay) => {}
+            () = shared.env.clock.sleep(stay) => {}
         }
     }
 }

@@ -1,8 +1,8 @@
 //! `GET {root}/__ds/subscriptions`: lists the subscriptions that belong to a prefix. Any node serves it.
 
-use super::json_response;
 use crate::body::Body;
 use crate::error::Problem;
+use crate::response::json_response;
 use crate::shared::Shared;
 use headwater_node_auth::{Denial, Grant, Permission};
 use headwater_node_metadata::{Interest, Subscription, View, canonical_name};

@@ -4,19 +4,18 @@
 
 pub(crate) mod body;
 pub(crate) mod listing;
-pub(crate) mod path;
 
 use crate::body::Body;
 use crate::error::{Problem, hide_store_error};
 use crate::exchange::Exchange;
-use crate::response;
+use crate::request::path::{Action, Resource};
+use crate::response::{self, json_response};
 use crate::shared::Shared;
 use body::{Invalid, SubscriptionSpec};
 use headwater_node_metadata::*;
 use headwater_node_protocol::{fields, headers, time};
 use headwater_node_subscriptions::{AckRequest, BadToken, RequestError, shown};
 use http::{HeaderValue, Method, Response, StatusCode, header, request};
-use path::{Action, Resource};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -375,16 +374,4 @@ impl Reserved<'_> {
             false => json_response(StatusCode::OK, &json!({ "ok": true, "next_wake": next })),
         })
     }
-}
-
-pub(crate) fn json_response(status: StatusCode, body: &Value) -> Response<Body> {
-    let mut response = response::empty(status);
-    let mut text = body.to_string();
-    // A slow client keeps the whole buffer.
-    text.shrink_to_fit();
-    *response.body_mut() = Body::Full(text.into());
-    let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    headers.insert(header::CACHE_CONTROL, response::NO_STORE);
-    response
 }

@@ -2,6 +2,8 @@
 //!
 //! CORS and browser security headers are added here, to every response, including redirects and errors.
 
+pub(crate) mod live;
+
 use crate::body::Body;
 use crate::cors::Pages;
 use bytes::Bytes;
@@ -55,6 +57,18 @@ pub(crate) fn empty(status: StatusCode) -> Response<Body> {
     *response.status_mut() = status;
     // The common headers alone outgrow the default capacity.
     response.headers_mut().reserve(8);
+    response
+}
+
+pub(crate) fn json_response(status: StatusCode, body: &serde_json::Value) -> Response<Body> {
+    let mut response = empty(status);
+    let mut text = body.to_string();
+    // A slow client keeps the whole buffer.
+    text.shrink_to_fit();
+    *response.body_mut() = Body::Full(text.into());
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    headers.insert(header::CACHE_CONTROL, NO_STORE);
     response
 }
 

@@ -1,38 +1,36 @@
 //! State shared by all requests of a frontend.
 
+mod quorum;
+
 use crate::capacity::Capacity;
-use crate::capacity::overload::Admission;
+use crate::capacity::admission::AdmittedReader;
 use crate::channel::Channels;
 use crate::compression::Compression;
 use crate::counters::Counters;
 use crate::error::{Problem, RETRY_AFTER};
-use crate::fanout::Audiences;
-use crate::handlers::json_splitter::JsonSplitter;
-use crate::observation::RequestStats;
-use crate::process::ProcessRoutes;
-use crate::process::probe::ProbeCheck;
+use crate::json_splitter::JsonSplitter;
 use crate::settings::Settings;
 use arc_swap::ArcSwapOption;
+use futures_util::future::OptionFuture;
 use headwater_node_auth::{Authenticator, RefusalLog};
 use headwater_node_env::{Env, count};
-use headwater_node_metadata::NodeId;
+use headwater_node_metadata::{NodeId, Retention, StreamId};
 use headwater_node_peer::{Peers, Watermarks};
 use headwater_node_policy::Policies;
 use headwater_node_stream::{Log, Streams};
 use headwater_node_subscriptions::Subscriptions;
-use headwater_node_traces::Tracer;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio_util::task::TaskTracker;
+use tokio_util::sync::CancellationToken;
 
 /// Lets a step report its own, more specific timeout before the request deadline does.
 const DEADLINE_GRACE: Duration = Duration::from_millis(500);
+/// How often a request that waits for a view checks which nodes are reachable.
+pub(crate) const VIEW_POLL: Duration = Duration::from_millis(100);
 
-/// A value on cache lines of its own, so that writing it does not slow the readers of its neighbours.
-#[repr(align(128))]
-pub(crate) struct Padded<T>(pub T);
+const DISPLACED: &str =
+    "the node is full, and this token has more than its share of the live readers; retry later";
 
 pub(crate) struct Shared {
     pub node: NodeId,
@@ -49,31 +47,14 @@ pub(crate) struct Shared {
     pub refusals: RefusalLog,
     /// The streams of the current session, if there is one.
     pub streams: ArcSwapOption<Streams>,
-    pub capacity: Capacity,
-    pub admission: Admission,
+    pub capacity: Arc<Capacity>,
     pub compression: Compression,
     pub json: JsonSplitter,
     pub counters: Arc<Counters>,
-    pub stats: RequestStats,
-    /// `None` without `--otlp-endpoint`.
-    pub tracer: Option<Tracer>,
-    /// Requests in flight that other nodes forwarded.
-    pub forwarded: TaskTracker,
-    pub audiences: Audiences,
-    /// Empty until the node is complete.
-    pub probe_check: OnceLock<ProbeCheck>,
-    pub process: ProcessRoutes,
     pub stop: watch::Sender<bool>,
-    /// The last generated request id. Starts at a random value.
-    pub last_id: Padded<AtomicU64>,
 }
 
 impl Shared {
-    /// Generates a request id. The large odd step visits every value and makes consecutive ids look different.
-    pub(crate) fn next_id(&self) -> u64 {
-        self.last_id.0.fetch_add(0x9e37_79b9_7f4a_7c15, Relaxed)
-    }
-
     /// Whether the store has recently rejected a write of this node for lack of space.
     pub(crate) fn is_store_full(&self) -> bool {
         self.streams.load().as_ref().is_some_and(|streams| streams.is_store_full())
@@ -107,6 +88,41 @@ impl Shared {
                 let text = "request deadline exceeded; it may still take effect";
                 Problem::unavailable(text, RETRY_AFTER)
             })
+        }
+    }
+
+    /// Waits briefly for a view after the one with this index.
+    pub(crate) async fn wait_for_view(&self, seen: u64) {
+        let mut views = self.log.views();
+        self.env.timeout(VIEW_POLL, views.wait_for(|index| *index > seen)).await;
+    }
+
+    /// Once a stream is archived, only its deletion, start and retention can be ahead of the archive.
+    pub(crate) fn is_ahead_of_archive(&self, stream: Option<StreamId>, reveals_start: bool) -> bool {
+        let view = self.log.view();
+        let stream = stream.and_then(|id| view.stream(id));
+        let Some(stream) = stream.filter(|stream| !stream.deleted && !stream.damaged) else { return true };
+
+        // Opening a stream waits for the archive.
+        let is_open = || self.streams.load().as_ref().is_some_and(|streams| streams.is_open(stream.id));
+        let is_archived = self.log.is_archived(stream.offsets) || is_open();
+        !is_archived
+            || (reveals_start && (stream.start.0 > 0 || view.retention(stream.id) != Retention::default()))
+    }
+
+    /// Resolves to the cause when a live read must end early.
+    pub(crate) fn interruption(
+        &self,
+        reader: Option<&AdmittedReader>,
+    ) -> impl Future<Output = &'static str> + use<> {
+        let mut stop = self.stop.subscribe();
+        let displaced = reader.and_then(AdmittedReader::displacement);
+        async move {
+            tokio::select! {
+                biased;
+                _ = stop.wait_for(|stop| *stop) => "the node is stopping",
+                Some(()) = OptionFuture::from(displaced.as_ref().map(CancellationToken::cancelled)) => DISPLACED,
+            }
         }
     }
 }

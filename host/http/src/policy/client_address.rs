@@ -1,12 +1,11 @@
 //! Determines the client's address. Pure.
 
+use crate::request::forwarded::CLIENT;
 use headwater_node_protocol::forwarded::{Role, parse_address, parties};
 use http::{HeaderMap, HeaderName};
 use ipnet::IpNet;
 use std::net::IpAddr;
 
-/// Carries the client's address between nodes. Ignored on the client listener.
-pub(crate) const CLIENT: HeaderName = HeaderName::from_static("headwater-client");
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
 /// The nearest hop that is not a trusted proxy, or `None` if a proxy reports an invalid address.

@@ -1,16 +1,19 @@
 //! What a request holds from its head to its response. The methods that read its body are in `upload`.
 
-use crate::access::Credential;
+pub(crate) mod order;
+pub(crate) mod upload;
+
 use crate::capacity::Reservation;
 use crate::capacity::admission::AdmittedReader;
-use crate::handlers::batch::order::Turn;
+use crate::credential::Credential;
 use crate::request::Sender;
 use crate::request::present::Present;
 use crate::shared::Shared;
-use crate::upload::{Source, Upload};
 use http::request;
+use order::Turn;
 use std::sync::Arc;
 use std::time::Duration;
+use upload::{Source, Upload};
 
 /// The state of one request, across all attempts to route it. Dropping it drains an unread body.
 pub(crate) struct Exchange {

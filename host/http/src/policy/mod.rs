@@ -1,6 +1,9 @@
 //! Presents an HTTP request to the policy. Nothing is parsed or copied until the policy needs it.
 
-use super::client_address;
+mod call;
+mod client_address;
+pub(crate) mod validate;
+
 use crate::capacity::overload::ClientConnection;
 use crate::request::Sender;
 use crate::shared::Shared;

@@ -1,7 +1,8 @@
 //! Renews a stream while the body of an append arrives, so that a writer that pipes a reply is not taken for gone.
 
-use crate::route::{CLIENT, owner_of, passed_on, requested_host};
+use crate::request::forwarded::{CLIENT, passed_on, requested_host};
 use crate::shared::Shared;
+use crate::target::owner_of;
 use bytes::Bytes;
 use headwater_node_metadata::{Expiry, NodeId};
 use headwater_node_protocol::appends::ENTRY_HEADERS;

@@ -5,13 +5,11 @@
 use super::head_prefix::{HeadPrefix, ends_head};
 use super::header_block::HeaderBlocks;
 use super::read_limit::ReadLimit;
-use super::rejection;
-use super::socket::PREFACE;
 use crate::capacity::memory::Pressure;
 use crate::capacity::overload::ClientConnection;
-use crate::capacity::{ALLOWANCE, BLOCKED_BYTES, Charge, Use, Watch};
-use crate::handlers::live;
-use crate::shared::Shared;
+use crate::capacity::{ALLOWANCE, BLOCKED_BYTES, Capacity, Charge, Use, Watch};
+use crate::conn::{PREFACE, rejection};
+use crate::response::live;
 use futures_util::task::AtomicWaker;
 use headwater_node_env::{Clock, Connection, Env, count};
 use http::Method;
@@ -73,7 +71,7 @@ impl SocketState {
 /// A client's connection, with the charges for its buffers.
 pub(crate) struct Metered {
     inner: ReadLimit<Box<dyn Connection>>,
-    shared: Arc<Shared>,
+    capacity: Arc<Capacity>,
     client: Arc<ClientConnection>,
     buffers: Charge,
     /// HTTP/1 keeps the buffer of its longest head. HTTP/2 frees a header block when it ends.
@@ -114,13 +112,13 @@ struct Http2 {
 impl Metered {
     pub(crate) fn new(
         inner: ReadLimit<Box<dyn Connection>>,
-        shared: Arc<Shared>,
+        capacity: Arc<Capacity>,
         client: Arc<ClientConnection>,
     ) -> Metered {
-        let buffers = shared.capacity.ledger.charge(Use::Connection, SILENT_BYTES);
+        let buffers = capacity.ledger.charge(Use::Connection, SILENT_BYTES);
         Metered {
             inner,
-            shared,
+            capacity,
             client,
             buffers,
             head: None,
@@ -136,7 +134,7 @@ impl Metered {
     #[inline(never)]
     fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let Some(http2) = &mut self.http2 else { return Poll::Ready(()) };
-        let ledger = &self.shared.capacity.ledger;
+        let ledger = &self.capacity.ledger;
         if self.blocked.is_some() && ledger.pressure() >= Pressure::High {
             http2.is_paused = true;
             return Poll::Pending;
@@ -167,7 +165,7 @@ impl Metered {
         let buffers = if self.http2.is_some() { HTTP2_BYTES } else { HTTP1_BYTES };
         if self.buffers.bytes() < buffers {
             self.buffers.raise(buffers);
-            if !self.shared.has_memory_for_buffers() {
+            if !self.capacity.has_memory_for_buffers() {
                 return false;
             }
         }
@@ -178,7 +176,7 @@ impl Metered {
         if !http2.blocks.is_open() {
             self.head = None;
         } else if self.head.is_none() {
-            self.head = self.shared.capacity.ledger.try_charge(Use::PartialHead, HEADER_BLOCK_BYTES);
+            self.head = self.capacity.ledger.try_charge(Use::PartialHead, HEADER_BLOCK_BYTES);
             return self.head.is_some();
         }
         true
@@ -196,7 +194,7 @@ impl Metered {
         if excess <= self.head.as_ref().map_or(0, Charge::bytes) {
             return true;
         }
-        let ledger = &self.shared.capacity.ledger;
+        let ledger = &self.capacity.ledger;
         self.head.get_or_insert_with(|| ledger.charge(Use::LargeHead, 0)).raise(excess);
         ledger.is_affordable(Use::LargeHead)
     }
@@ -230,11 +228,11 @@ impl Metered {
         self.head = None;
 
         let is_event_source = self.prefix.take().is_some_and(|prefix| prefix.is_event_source());
-        let problem = self.shared.refuse_request();
+        let problem = self.capacity.refuse_request();
         if self.http2.is_none() && self.blocked.is_none() {
             let response = if is_event_source {
-                count(&self.shared.counters.put_off);
-                live::reconnect(self.shared.retry())
+                count(&self.capacity.http_counters.put_off);
+                live::reconnect(self.capacity.retry())
             } else {
                 problem.into_response(&Method::GET)
             };
@@ -268,7 +266,7 @@ impl Metered {
         if self.blocked.is_none() {
             *socket.blocked_since.lock() = Some(socket.clock.monotonic());
 
-            let capacity = &self.shared.capacity;
+            let capacity = &self.capacity;
             let client = self.client.clone();
             let _abort_cause = Arc::new(());
             let cause = Arc::downgrade(&_abort_cause);

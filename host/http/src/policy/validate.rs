@@ -5,7 +5,8 @@
 //! state, so the second case is checked on fresh instances. Otherwise the native rule decides. A rejection
 //! always stands.
 
-use headwater_node_metadata::{Digest, Effective, NodeId, Stream, StreamId, View};
+use crate::target::owner;
+use headwater_node_metadata::{Digest, NodeId, Stream};
 use headwater_node_policy::{Action, Decision, Memory, Operation, Ownership, RouteOutcome, native_route};
 use headwater_node_stream::is_renewed_by_reads;
 
@@ -22,18 +23,6 @@ pub(crate) struct Route {
     pub overruled: bool,
     /// The policy saw the request.
     pub used_request: bool,
-}
-
-/// Converts ownership to the policy's type.
-pub(crate) fn ownership(effective: Effective) -> Ownership {
-    match effective {
-        Effective::Unregistered => Ownership::Unregistered,
-        Effective::Unplaced => Ownership::Unplaced,
-        Effective::Placed(node) => Ownership::Placed(node),
-        Effective::Opened(session) => Ownership::Opened(session.node),
-        Effective::Transferring(t) => Ownership::Transferring { source: t.source, target: t.target },
-        Effective::Released(node) => Ownership::Closed(node),
-    }
 }
 
 /// Routes a request. `decide` calls the policy on behalf of a node.
@@ -65,20 +54,6 @@ pub(crate) fn route(
     Route { action, ownership, policy, overruled: !stands, used_request: outcome.used_request }
 }
 
-/// The one node that can serve the stream now, if there is just one.
-pub(crate) fn owner(ownership: Ownership) -> Option<NodeId> {
-    match ownership {
-        Ownership::Unregistered | Ownership::Unplaced | Ownership::Closed(_) => None,
-        Ownership::Placed(node) | Ownership::Opened(node) => Some(node),
-        Ownership::Transferring { target, .. } => Some(target),
-    }
-}
-
-/// The [`owner`] of a stream in a view.
-pub(crate) fn owner_of(view: &View, stream: StreamId) -> Option<NodeId> {
-    owner(ownership(view.effective(view.stream(stream)?)))
-}
-
 /// Whether an operation needs an owner, so that a stream that has none is placed first.
 pub(crate) fn needs_owner(operation: Operation, stream: &Stream) -> bool {
     match operation {
@@ -93,7 +68,8 @@ pub(crate) fn needs_owner(operation: Operation, stream: &Stream) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_node_metadata::{Epoch, Session, Transfer};
+    use crate::target::ownership;
+    use headwater_node_metadata::{Effective, Epoch, Session, Transfer};
 
     const HERE: NodeId = NodeId(1);
     const OTHER: NodeId = NodeId(2);

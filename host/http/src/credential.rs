@@ -42,7 +42,7 @@ impl Credential {
 
     /// Counts the `bytes` of the response that follow `sent`, unless the scan has paid for them. Returns how long to
     /// pause before sending more.
-    pub(super) fn charge_response(&self, auth: &Authenticator, sent: u64, bytes: usize) -> Duration {
+    pub(crate) fn charge_response(&self, auth: &Authenticator, sent: u64, bytes: usize) -> Duration {
         if !self.is_metered {
             return Duration::ZERO;
         }
@@ -51,7 +51,7 @@ impl Credential {
     }
 
     /// Leaves the counting of the response to the result, if the credential has a byte rate.
-    pub(super) fn take_meter(&mut self) -> Option<Credential> {
+    pub(crate) fn take_meter(&mut self) -> Option<Credential> {
         self.grant.time_for(0)?;
         self.is_metered = false;
         Some(Credential {

@@ -2,10 +2,10 @@
 
 use super::keep_alive::{self, KeepAlive};
 use super::{UploadError, charge};
-use crate::access::Credential;
 use crate::capacity::memory::Pressure;
 use crate::capacity::overload::Limit;
 use crate::capacity::{Reservation, Use, Watch};
+use crate::credential::Credential;
 use crate::shared::Shared;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
@@ -90,8 +90,8 @@ impl Receiver<'_> {
             if length > limit {
                 return Err(UploadError::TooLarge { limit });
             }
-            if length > FIRST_RESERVATION && self.shared.has_pressure(Pressure::Critical) {
-                self.shared.admission.refused_write.record(Limit::Memory, &self.shared.env);
+            if length > FIRST_RESERVATION && self.shared.capacity.has_pressure(Pressure::Critical) {
+                self.shared.capacity.admission.refused_write.record(Limit::Memory, &self.shared.env);
                 return Err(busy(self.shared));
             }
             if length > claim.bytes {

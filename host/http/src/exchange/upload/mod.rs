@@ -10,14 +10,14 @@ mod receive;
 
 pub(crate) use keep_alive::KeepAlive;
 
-use crate::access::Credential;
 use crate::body::{Body, BoxError};
 use crate::capacity::memory::Pressure;
 use crate::capacity::overload::ClientConnection;
 use crate::capacity::{Charge, PEER_WINDOW, Reservation, Use};
+use crate::credential::Credential;
 use crate::error::Problem;
 use crate::exchange::Exchange;
-use crate::handlers::batch::order::Turn;
+use crate::exchange::order::Turn;
 use crate::request::Sender;
 use crate::request::present::Present;
 use crate::shared::Shared;
@@ -218,7 +218,7 @@ impl Exchange {
             State::Wire(incoming) => {
                 let mut limit = limit.min((self.shared.capacity.uploads.available() / 2).max(UNRESERVED));
                 limit = limit.min(self.shared.settings.memory.max_body());
-                if self.shared.has_pressure(Pressure::Critical) {
+                if self.shared.capacity.has_pressure(Pressure::Critical) {
                     limit = limit.min(FIRST_RESERVATION);
                 }
                 incoming.size_hint().upper().is_some_and(|length| length <= limit as u64)

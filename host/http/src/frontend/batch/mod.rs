@@ -3,18 +3,19 @@
 //! Each entry passes through the frontend like the single request that it stands for, so no check exists twice.
 
 mod memory;
-pub(crate) mod order;
 
-use crate::access::{Credential, Gate};
+use crate::access::Gate;
 use crate::body::Body;
 use crate::capacity::{ALLOWANCE, Abort, Reservation, ResponseMemory, hold_until_written};
 use crate::conn::chunked;
+use crate::credential::Credential;
 use crate::error::Problem;
 use crate::exchange::Exchange;
+use crate::exchange::order::{self, Link, Turn};
+use crate::exchange::upload::Source;
 use crate::frontend::Frontend;
 use crate::request::Sender;
 use crate::response;
-use crate::upload::Source;
 use bytes::Bytes;
 use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{FutureExt, StreamExt};
@@ -26,14 +27,10 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, V
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use memory::{Plan, Sizes};
-use order::{Link, Turn};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::coop::unconstrained;
-
-/// What follows the reserved segment.
-pub(crate) const PATH: &str = "appends";
 
 /// Whether a path is that of a batch, in its usual spelling.
 pub(crate) fn is_batch_path(path: &str) -> bool {

@@ -4,17 +4,15 @@
 use crate::body::Body;
 use crate::error::Problem;
 use crate::exchange::Exchange;
-use crate::request::Sender;
-use crate::request::user_agent;
+use crate::request::{Sender, user_agent};
 use crate::response;
+use crate::setback::Setback;
 use crate::shared::Shared;
 use headwater_node_env::count;
 use headwater_node_protocol::headers::{self, names};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header, request};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header, request};
 use std::time::Duration;
 
-/// Tells a forwarding node the [`Setback`] of an error response. That node removes it.
-const SETBACK: HeaderName = HeaderName::from_static("headwater-setback");
 /// Marks a 200 that stands for a duplicate, and so has the stream's tail instead of the end of the append.
 const RESENT: &str = "headwater-resent";
 /// An attempt with less time would probably end with an unknown outcome.
@@ -23,44 +21,6 @@ const MIN_TIME_LEFT: Duration = Duration::from_secs(1);
 const MAX_EARLY: u8 = 10;
 
 type Outcome = Result<Response<Body>, Problem>;
-
-/// Why an attempt failed, if another one may succeed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Setback {
-    /// The request did not reach the owner, and had no effect.
-    NotApplied,
-    /// The owner failed, and the request may have taken effect.
-    Unknown,
-    /// An earlier append of the producer has not reached the owner.
-    Early,
-}
-
-impl Setback {
-    fn as_str(self) -> &'static str {
-        match self {
-            Setback::NotApplied => "not-applied",
-            Setback::Unknown => "unknown",
-            Setback::Early => "early",
-        }
-    }
-
-    /// Adds the setback to a response for a forwarding node.
-    pub(crate) fn announce(self, headers: &mut HeaderMap) {
-        headers.insert(SETBACK, HeaderValue::from_static(self.as_str()));
-    }
-
-    fn take(outcome: &mut Outcome) -> Option<Setback> {
-        match outcome {
-            Ok(response) if response.status().is_success() => None,
-            Ok(response) => {
-                let value = response.headers_mut().remove(SETBACK)?;
-                let all = [Setback::NotApplied, Setback::Unknown, Setback::Early];
-                all.into_iter().find(|setback| value == setback.as_str())
-            }
-            Err(problem) => problem.setback(),
-        }
-    }
-}
 
 /// What has happened to the earlier attempts of one request.
 #[derive(Debug)]
@@ -96,7 +56,12 @@ impl Resends {
         exchange: &Exchange,
         outcome: &mut Outcome,
     ) -> bool {
-        let Some(setback) = Setback::take(outcome) else { return false };
+        let setback = match outcome {
+            Ok(response) if response.status().is_success() => None,
+            Ok(response) => Setback::take(response.headers_mut()),
+            Err(problem) => problem.setback(),
+        };
+        let Some(setback) = setback else { return false };
 
         let is_possible = sender == Sender::Client
             && exchange.upload.is_repeatable()

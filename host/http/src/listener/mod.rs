@@ -3,14 +3,12 @@
 //! Connections beyond the limit, and all connections during startup, go to `unavailable`, a bounded number at a time.
 //! `accept` errors are counted and retried. On shutdown, requests in flight get a grace period.
 
+mod unavailable;
+
 use crate::capacity::overload::{ClientConnection, Limit};
 use crate::conn::connection::{self, Ended, Executor, Handlers, Timeouts};
-use crate::conn::metered::Metered;
-use crate::conn::read_limit::ReadLimit;
-use crate::conn::unavailable::Unavailable;
-use crate::conn::write_limit::WriteLimit;
+use crate::conn::rejection;
 use crate::counters::Gauge;
-use crate::error::Problem;
 use crate::fanout::deliverable;
 use crate::frontend::Frontend;
 use crate::process::ProcessRoutes;
@@ -30,6 +28,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::task::TaskTracker;
+use unavailable::Unavailable;
 
 /// After an error of `accept`: long enough for a descriptor to come free.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -76,7 +75,7 @@ async fn accept(listener: Arc<dyn Listener>, frontend: Frontend) {
         };
         count(&shared.counters.accepted);
 
-        let has_memory = shared.has_memory_for_connection();
+        let has_memory = shared.capacity.has_memory_for_connection();
         match places.clone().try_acquire_owned().ok().filter(|_| has_memory) {
             Some(place) => {
                 let serving = serve(connection, builder.clone(), frontend.clone(), remote, place);
@@ -85,13 +84,13 @@ async fn accept(listener: Arc<dyn Listener>, frontend: Frontend) {
             None => {
                 count(&shared.counters.turned_away);
                 let limit = if has_memory { Limit::Connections } else { Limit::Memory };
-                shared.admission.refused_connection.record(limit, &shared.env);
+                shared.capacity.admission.refused_connection.record(limit, &shared.env);
                 let place = tokio::select! {
                     biased;
                     _ = stop.wait_for(|stop| *stop) => break,
                     Ok(place) = rejecting_places.clone().acquire_owned() => place,
                 };
-                let unavailable = Unavailable::at_limit(shared.clone(), limit.detail());
+                let unavailable = Unavailable::at_limit(frontend.clone(), limit.detail());
                 open.spawn(reject(connection, rejecting.clone(), unavailable, shared.stop.subscribe(), place))
             }
         };
@@ -116,14 +115,15 @@ async fn serve(
     remote: IpAddr,
     place: OwnedSemaphorePermit,
 ) {
-    let client = Arc::new(ClientConnection::new(remote, &frontend.shared.admission, &frontend.shared.env));
+    let client =
+        Arc::new(ClientConnection::new(remote, &frontend.shared.capacity.admission, &frontend.shared.env));
     let frontend = frontend.for_connection(client.clone());
     let settings = &frontend.shared.settings;
     let counters = frontend.shared.counters.clone();
     let open = Gauge::new(&counters, |c| &c.connections);
-    client.is_reserved.store(frontend.shared.crowded(&client).is_some(), Relaxed);
+    client.is_reserved.store(frontend.shared.capacity.crowded(&client).is_some(), Relaxed);
     let timeouts = Timeouts::of(settings.client_timeout);
-    let connection = meter(connection, &frontend.shared, &client);
+    let connection = frontend.shared.capacity.meter(connection, &client);
 
     let https = frontend.shared.settings.https;
     let requests = |mut request: Request<Incoming>| {
@@ -132,7 +132,7 @@ async fn serve(
         }
         frontend.handle(request)
     };
-    let handlers = Handlers { requests, refusals: Problem::unreadable };
+    let handlers = Handlers { requests, refusals: rejection::unreadable };
     let env = &frontend.shared.env;
 
     let mut stopping = frontend.shared.stop.subscribe();
@@ -151,23 +151,6 @@ async fn serve(
         Ended::Quiet => count(&counters.quiet_connections),
         Ended::Stuck => count(&counters.stuck_connections),
     }
-}
-
-/// With a memory limit, bounds and counts what the connection buffers.
-fn meter(
-    mut connection: Box<dyn Connection>,
-    shared: &Arc<Shared>,
-    client: &Arc<ClientConnection>,
-) -> Box<dyn Connection> {
-    let Some(share) = shared.settings.memory.connections else { return connection };
-
-    if shared.settings.https {
-        let buffers = shared.capacity.tls_buffers.clone();
-        connection = Box::new(WriteLimit::new(connection, client.clone(), buffers));
-    }
-
-    let limited = ReadLimit { inner: connection, share, counters: shared.counters.clone() };
-    Box::new(Metered::new(limited, shared.clone(), client.clone()))
 }
 
 /// Responds 503 on a connection and closes it.
@@ -193,7 +176,7 @@ async fn reject(
     };
 
     let timeouts = Timeouts { first: REJECT_TIMEOUT, between: REJECT_TIMEOUT, stuck: REJECT_TIMEOUT };
-    let handlers = Handlers { requests, refusals: Problem::unreadable };
+    let handlers = Handlers { requests, refusals: rejection::unreadable };
     connection::serve_until(connection, &builder, &unavailable.env, timeouts, stop, held, handlers).await;
 }
 
@@ -227,7 +210,7 @@ async fn reject_all(listener: Arc<dyn Listener>, unavailable: Unavailable) -> In
 fn builder(env: &Env, timeouts: Timeouts, max_live: u64) -> Builder<Executor> {
     let max_streams = u32::try_from(max_live).unwrap_or(u32::MAX).saturating_add(limits::HTTP2_SPARE_STREAMS);
     let mut builder = Builder::new(Executor::new(env, timeouts));
-    // `connection.rs` enforces the header timeout.
+    // `conn` enforces the header timeout.
     builder.http1().timer(TokioTimer::new()).header_read_timeout(None).max_buf_size(MAX_HEAD);
     builder
         .http2()
@@ -299,7 +282,7 @@ mod tests {
             let timeouts = Timeouts::of(CLIENT_TIMEOUT);
             let (_stop, stopped) = watch::channel(false);
             let builder = builder(&env, timeouts, limits::MAX_LIVE);
-            let handlers = Handlers { requests: response, refusals: Problem::unreadable };
+            let handlers = Handlers { requests: response, refusals: rejection::unreadable };
             connection::serve(Box::new(server), &builder, &env, timeouts, stopped, (), handlers).await
         });
         client

@@ -3,29 +3,27 @@
 use crate::body::Body;
 use crate::cors::Pages;
 use crate::error::{Problem, RETRY_AFTER};
-use crate::handlers::live;
+use crate::frontend::Frontend;
 use crate::process::ProcessRoutes;
 use crate::process::probe::Probe;
 use crate::request::is_event_source;
-use crate::response;
-use crate::shared::Shared;
+use crate::response::{self, live};
 use headwater_node_env::Env;
 use http::{HeaderValue, Request, Response, header, request};
 use hyper::body::Incoming;
-use std::sync::Arc;
 
 /// Serves the [`ProcessRoutes`], and responds 503 to any other request.
 #[derive(Clone)]
 pub(crate) struct Unavailable {
     pub env: Env,
     process: ProcessRoutes,
-    node: Option<Arc<Shared>>,
+    node: Option<Frontend>,
     why: &'static str,
 }
 
 impl Unavailable {
-    pub(crate) fn at_limit(node: Arc<Shared>, why: &'static str) -> Unavailable {
-        Unavailable { env: node.env.clone(), process: node.process.clone(), node: Some(node), why }
+    pub(crate) fn at_limit(node: Frontend, why: &'static str) -> Unavailable {
+        Unavailable { env: node.shared.env.clone(), process: node.process.clone(), node: Some(node), why }
     }
 
     pub(crate) fn without_node(env: Env, process: ProcessRoutes) -> Unavailable {

@@ -1,10 +1,10 @@
 //! Calls the policy and turns its rejections into responses.
 
-use super::client_address;
-use super::input::PolicyInput;
 use super::validate::{self, Route};
+use super::{PolicyInput, client_address};
 use crate::error::{Problem, RETRY_AFTER};
 use crate::request::Sender;
+use crate::target;
 use headwater_node_env::{Backoff, count};
 use headwater_node_metadata::{Effective, View, canonical_name};
 use headwater_node_policy::{Action, Decision, Memory, Operation, Ownership, RouteRequest};
@@ -20,7 +20,7 @@ const HIDDEN_CLIENT: &str = "the policy rejects some addresses, and this request
 
 impl PolicyInput<'_> {
     /// Returns the current view once requests can be routed under it.
-    pub(super) async fn view(&self, deadline: Duration) -> Result<Arc<View>, Problem> {
+    pub(crate) async fn view(&self, deadline: Duration) -> Result<Arc<View>, Problem> {
         let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(100));
         let mut deadline = deadline;
         loop {
@@ -44,7 +44,7 @@ impl PolicyInput<'_> {
     }
 
     /// Routes the request. Fails if the policy rejects it. Otherwise, the caller records what it does with it.
-    pub(super) fn route(
+    pub(crate) fn route(
         &self,
         view: &View,
         operation: Operation,
@@ -90,17 +90,17 @@ impl PolicyInput<'_> {
 
     /// Records what this node does with a request. That may differ from its route, because not every request can be
     /// redirected.
-    pub(super) fn record(&self, operation: Operation, route: &Route, done: &Action) {
+    pub(crate) fn record(&self, operation: Operation, route: &Route, done: &Action) {
         self.shared.policies.record_request(operation, route.ownership, done, self);
     }
 
     /// A fork exposes the data of its source, so the policy must not reject a read of the source.
-    pub(super) fn admit_fork(&self, view: &View, source: &str) -> Result<(), Problem> {
+    pub(crate) fn admit_fork(&self, view: &View, source: &str) -> Result<(), Problem> {
         let effective = view.stream_by_name(source).map_or(Effective::Unregistered, |it| view.effective(it));
         PolicyInput { path: &canonical_name(source), ..*self }.admit(
             view,
             Operation::Read,
-            validate::ownership(effective),
+            target::ownership(effective),
         )
     }
 

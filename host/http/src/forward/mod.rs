@@ -3,16 +3,19 @@
 //! The owner serves it or responds 503, and never forwards or redirects it again. `resend.rs` decides whether
 //! this node makes another attempt.
 
-use super::client_address::CLIENT;
+mod resend;
+
+pub(crate) use resend::Resends;
+
 use crate::body::Body;
 use crate::channel;
 use crate::error::Problem;
 use crate::exchange::Exchange;
+use crate::exchange::upload::KeepAlive;
+use crate::request::forwarded::{CLIENT, passed_on, requested_host};
 use crate::shared::Shared;
-use crate::upload::KeepAlive;
 use headwater_node_env::boxed;
 use headwater_node_metadata::NodeId;
-use headwater_node_protocol::fields;
 use headwater_node_protocol::headers::names;
 use headwater_node_traces::RequestSpan;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Uri, header, request};
@@ -127,25 +130,6 @@ impl Added {
         let fixed = self.fixed.iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
         passed_on(head).filter(move |(name, _)| !is_added(name)).chain(fixed).chain(&self.trace)
     }
-}
-
-/// HTTP/2 carries the host in the URI.
-pub(crate) fn requested_host(head: &request::Parts) -> Option<HeaderValue> {
-    let requested = head.uri.authority().and_then(|requested| HeaderValue::try_from(requested.as_str()).ok());
-    requested.or_else(|| head.headers.get(header::HOST).cloned())
-}
-
-/// The client's headers, without those that concern only its connection.
-pub(crate) fn passed_on(head: &request::Parts) -> impl Iterator<Item = (&HeaderName, &HeaderValue)> {
-    let names_others = head.headers.contains_key(header::CONNECTION);
-    head.headers.iter().filter(move |(name, _)| match name.as_str() {
-        "connection" | "keep-alive" | "proxy-connection" | "te" | "trailer" | "transfer-encoding"
-        | "upgrade" | "expect" => false,
-        name => {
-            let mut named = names_others.then(|| fields::list(&head.headers, header::CONNECTION));
-            !named.iter_mut().flatten().any(|named| named.eq_ignore_ascii_case(name.as_bytes()))
-        }
-    })
 }
 
 #[cfg(test)]

@@ -1,13 +1,13 @@
 //! Serves the appends of a channel concurrently, on one task. Each takes the path of any forwarded request.
 
-use super::frame::{self, Frames, Malformed};
-use super::{MAX_IN_FLIGHT, MAX_QUEUED, take_batch};
 use crate::body::BoxError;
+use crate::channel::frame::{self, Frames, Malformed};
+use crate::channel::{MAX_IN_FLIGHT, MAX_QUEUED, take_batch};
 use crate::error::Problem;
+use crate::exchange::upload::Source;
 use crate::frontend::Frontend;
 use crate::request::Sender;
 use crate::response;
-use crate::upload::Source;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{FuturesUnordered, poll_fn};
@@ -50,7 +50,7 @@ async fn run(
         while running.len() < MAX_IN_FLIGHT
             && let Some(frame) = frames.pop()?
         {
-            in_flight.get_or_insert_with(|| frontend.shared.forwarded.token());
+            in_flight.get_or_insert_with(|| frontend.forwarded.token());
             running.push(respond(frontend, frame.id, frame.request()));
         }
 
@@ -62,7 +62,7 @@ async fn run(
                 frame::put(&mut finished, id, response.status().as_str(), response.headers(), response.body());
             }
             permit = output.reserve(), if !finished.is_empty() => {
-                permit?.send((take_batch(&mut finished), frontend.shared.forwarded.token()));
+                permit?.send((take_batch(&mut finished), frontend.forwarded.token()));
                 in_flight.take_if(|_| running.is_empty());
             }
             chunk = appends.frame(), if has_room && !has_ended => match chunk {

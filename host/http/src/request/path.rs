@@ -5,6 +5,11 @@
 use headwater_node_protocol::name::RESERVED_SEGMENT;
 use percent_encoding::percent_decode_str;
 
+/// What follows the reserved segment.
+pub(crate) const TRIM: &str = "trim";
+pub(crate) const RENEW: &str = "renew";
+pub(crate) const BATCH: &str = "appends";
+
 /// The resource that a reserved path names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Resource {
