@@ -50,10 +50,11 @@ pub(crate) fn is_commented_bucket(url: &str) -> bool {
 
 /// Fails unless `store`, for which [`is_commented_bucket`] holds, has a cluster, a WAL store or a backup.
 pub(crate) async fn refuse_empty_bucket(flag: &str, url: &str, store: &Store) -> Result<()> {
-    let marks = [layout::cluster(), layout::wal_store_owner(), layout::backup_entry(0)];
-    for key in marks {
-        let object = store.read_object(&key).await.with_context(|| format!("cannot read {flag} {url:?}"))?;
-        if object.is_some() {
+    let unreadable = || format!("cannot read {flag} {url:?}");
+    for mark in layout::marks() {
+        if store.read_object(&mark).await.with_context(unreadable)?.is_some()
+            || !store.list_objects(&mark).await.with_context(unreadable)?.is_empty()
+        {
             return Ok(());
         }
     }

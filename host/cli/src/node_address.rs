@@ -50,34 +50,39 @@ const ADMIN: Listener = Listener {
 pub(crate) struct NodeAddress {
     text: String,
     pub is_default: bool,
+    /// The `--admin` of a stream command that has this flag too.
+    pub admin_flag: Option<String>,
 }
 
 impl NodeAddress {
     /// The given address of an admin API, or else the default.
     pub(crate) fn of_admin(given: Option<String>) -> NodeAddress {
         let is_default = given.is_none();
-        NodeAddress { text: given.unwrap_or_else(|| DEFAULT_ADMIN_URL.to_owned()), is_default }
+        NodeAddress {
+            text: given.unwrap_or_else(|| DEFAULT_ADMIN_URL.to_owned()),
+            is_default,
+            admin_flag: None,
+        }
     }
 
-    /// Fails if this is a default, and a variable points elsewhere.
+    /// Fails if this is a default, and another setting points elsewhere.
     pub(crate) fn check(&self, env: &Env) -> Result<(), ConfigError> {
         if !self.is_default {
             return Ok(());
         }
 
-        match variable_pointing_elsewhere(env, self.listener()) {
-            Some(variable) => Err(self.refusal(variable)),
-            None => Ok(()),
-        }
-    }
+        let setting = match (variable_pointing_elsewhere(env, self.listener()), &self.admin_flag) {
+            (Some(variable), _) => variable,
+            (None, Some(url)) if !url.is_empty() && is_elsewhere(url) => ADMIN.flag,
+            (None, _) => return Ok(()),
+        };
 
-    /// The error for a default that `setting` contradicts. It shows no value, which may hold a secret.
-    pub(crate) fn refusal(&self, setting: &str) -> ConfigError {
+        // The error shows no value, which may hold a secret.
         let Listener { flag, url_variable, .. } = self.listener();
-        ConfigError(format!(
+        Err(ConfigError(format!(
             "cannot use the default address {self}: {setting} points elsewhere, so the default may belong to another \
              cluster; pass {flag} URL, or set {url_variable}"
-        ))
+        )))
     }
 
     fn listener(&self) -> &'static Listener {
@@ -128,7 +133,7 @@ impl<P: TypedValueParser<Value = String>> TypedValueParser for AddressParser<P> 
         source: ValueSource,
     ) -> Result<NodeAddress, clap::Error> {
         let text = self.0.parse_ref(command, flag, value)?;
-        Ok(NodeAddress { text, is_default: source == ValueSource::DefaultValue })
+        Ok(NodeAddress { text, is_default: source == ValueSource::DefaultValue, admin_flag: None })
     }
 }
 

@@ -8,14 +8,14 @@ use bytes::Bytes;
 use headwater_node_archive::{Archive, latest_generation};
 use headwater_node_metadata::{Epoch, NodeId, Session, State};
 use headwater_node_raft::ClusterId;
-use headwater_node_store::{Generation, Store, StoreError};
+use headwater_node_store::{Generation, Store, StoreError, layout};
 use object_store::path::Path;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-const PROBE: &str = "standby/probe";
-const ANSWER: &str = "standby/answer";
+const PROBE: &str = "probe";
+const ANSWER: &str = "answer";
 
 /// A standby asks whether its successor still runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,14 +70,18 @@ pub enum Status {
     Stopped,
 }
 
+fn key(name: &str) -> Path {
+    Path::from_iter([layout::STANDBY, name])
+}
+
 /// What another release has written counts as absent.
-async fn read<T: DeserializeOwned>(store: &Store, key: &str) -> Result<Option<T>, StoreError> {
-    let text = store.poll_object(&Path::from(key)).await?;
+async fn read<T: DeserializeOwned>(store: &Store, name: &str) -> Result<Option<T>, StoreError> {
+    let text = store.poll_object(&key(name)).await?;
     Ok(text.and_then(|text| serde_json::from_slice(&text).ok()))
 }
 
-async fn write(store: &Store, key: &str, value: &impl Serialize) -> Result<(), StoreError> {
-    store.overwrite_object(&Path::from(key), encode(value)).await
+async fn write(store: &Store, name: &str, value: &impl Serialize) -> Result<(), StoreError> {
+    store.overwrite_object(&key(name), encode(value)).await
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {
@@ -107,7 +111,7 @@ impl Probe {
 
     /// Deletes the probe of a standby that is gone.
     pub async fn delete(store: &Store) -> Result<(), StoreError> {
-        store.on_any_server().delete_objects(&[Path::from(PROBE)]).await
+        store.on_any_server().delete_objects(&[key(PROBE)]).await
     }
 }
 

@@ -5,12 +5,12 @@
 use crate::standby::{Declaration, encode};
 use futures_util::future::try_join_all;
 use headwater_node_metadata::{Epoch, sha256};
+use headwater_node_store::layout::STARTS;
 use headwater_node_store::{Store, StoreError};
 use object_store::path::Path;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-const PREFIX: &str = "starts";
 const KEPT_RECORDS: usize = 16;
 
 /// One attempt to start, from just before it replaces another process.
@@ -51,7 +51,7 @@ impl StartRecord {
     }
 
     fn key(&self) -> Path {
-        Path::from(format!("{PREFIX}/{:032x}", self.declaration.process))
+        Path::from(format!("{STARTS}/{:032x}", self.declaration.process))
     }
 }
 
@@ -62,7 +62,7 @@ pub struct Starts(Vec<StartRecord>);
 impl Starts {
     /// Reads the records. One that cannot be decoded counts as absent, and so its process as undeclared.
     pub async fn read(store: &Store) -> Result<Starts, StoreError> {
-        let keys = store.list_objects(&Path::from(PREFIX)).await?;
+        let keys = store.list_objects(&Path::from(STARTS)).await?;
         let mut reads = Vec::new();
         for key in &keys {
             reads.push(store.read_object(key));

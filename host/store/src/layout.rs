@@ -5,6 +5,13 @@
 use headwater_node_metadata::{Epoch, LogPoint, NodeId, ObjectKey, Session, WalSeq};
 use object_store::path::Path;
 
+/// The folder of the automatic restores that may have left an archive behind.
+pub const RESTORES: &str = "restores";
+/// The folder through which a standby watches its successor.
+pub const STANDBY: &str = "standby";
+/// The folder of the records of recent starts.
+pub const STARTS: &str = "starts";
+
 /// The first segment of every key that has several.
 pub const FOLDERS: [&str; 12] = [
     "backup",
@@ -15,11 +22,16 @@ pub const FOLDERS: [&str; 12] = [
     "peers",
     "probe",
     "reached",
-    "restores",
-    "standby",
-    "starts",
+    RESTORES,
+    STANDBY,
+    STARTS,
     "wal",
 ];
+
+/// The objects and prefixes of which any one shows that a place holds a cluster, a WAL store or a backup.
+pub fn marks() -> [Path; 4] {
+    [cluster(), wal_store_owner(), archives(), backup_journal()]
+}
 
 /// The object that holds the id of the cluster.
 pub fn cluster() -> Path {

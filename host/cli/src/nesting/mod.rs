@@ -13,8 +13,7 @@ use url::Url;
 
 /// Whether a directory is known to hold no cluster, WAL store or backup.
 pub(crate) fn is_new(store: &Path) -> bool {
-    let marks = [layout::cluster(), layout::archives(), layout::wal_store_owner(), layout::backup_journal()];
-    marks.iter().all(|key| matches!(store.join(key.as_ref()).try_exists(), Ok(false)))
+    layout::marks().iter().all(|key| matches!(store.join(key.as_ref()).try_exists(), Ok(false)))
 }
 
 /// The directory of a `file://` store, without symbolic links.

@@ -35,7 +35,7 @@ pub(crate) async fn run(
     settings.secrets = secret::Variables::read();
     settings.temporary_data = data_directory::fallback(&settings);
     settings.check().inspect_err(|_| variables::print(&variables::all()))?;
-    check_new_stores(&settings)?;
+    let overlap = check_new_stores(&settings)?;
     if settings.process.dump_config {
         variables::print(&variables::all());
         settings.check_secret_values(&env)?;
@@ -44,7 +44,6 @@ pub(crate) async fn run(
     }
 
     check_new_buckets(&settings, &env).await?;
-    let overlap = find_overlap(&settings);
     settings.nested_store = overlap.as_ref().map(Overlap::notice);
 
     settings.process.memory_limit = settings.process.memory_limit.resolve(&env);
@@ -76,32 +75,35 @@ fn stores(settings: &Settings) -> impl Iterator<Item = (&'static str, &str)> {
     std::iter::once(("--store", settings.storage.store.as_str())).chain(wal_store)
 }
 
-fn check_new_stores(settings: &Settings) -> Result<(), ConfigError> {
+/// Returns an overlap with the data directory that is in use already, and so cannot be refused.
+fn check_new_stores(settings: &Settings) -> Result<Option<Overlap>, ConfigError> {
+    let mut existing = None;
     for (flag, url) in stores(settings) {
-        if let Some(overlap) = Overlap::find(url, &settings.node.data)
-            && !overlap.exists()
-        {
-            return Err(ConfigError(overlap.refusal()));
+        match Overlap::find(url, &settings.node.data) {
+            Some(overlap) if !overlap.exists() => return Err(ConfigError(overlap.refusal())),
+            overlap => existing = existing.or(overlap),
         }
         new_store::refuse_commented_directory(flag, url)?;
         if settings.cluster.single {
             new_store::refuse_container_layer(flag, url)?;
         }
     }
-    Ok(())
+    Ok(existing)
 }
 
 async fn check_new_buckets(settings: &Settings, env: &Env) -> anyhow::Result<()> {
-    for (flag, url) in stores(settings).filter(|(_, url)| new_store::is_commented_bucket(url)) {
-        let main = Store::open(&settings.storage.store, env.clone())?;
-        let store = if flag == "--store" { main } else { Stores::from(main).open_wal_store(url)? };
-        new_store::refuse_empty_bucket(flag, url, &store).await?;
+    let storage = &settings.storage;
+    let open_main = || Store::open(&storage.store, env.clone());
+    if new_store::is_commented_bucket(&storage.store) {
+        new_store::refuse_empty_bucket("--store", &storage.store, &open_main()?).await?;
+    }
+    if let Some(url) = &storage.wal_store
+        && new_store::is_commented_bucket(url)
+    {
+        let store = Stores::from(open_main()?).open_wal_store(url)?;
+        new_store::refuse_empty_bucket("--wal-store", url, &store).await?;
     }
     Ok(())
-}
-
-fn find_overlap(settings: &Settings) -> Option<Overlap> {
-    stores(settings).find_map(|(_, url)| Overlap::find(url, &settings.node.data))
 }
 
 fn log_variables() {

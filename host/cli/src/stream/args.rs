@@ -28,15 +28,10 @@ pub(crate) struct UrlArgs {
 impl UrlArgs {
     /// Resolves a stream's name or URL to a node and a name.
     pub(crate) fn locate<'a>(&'a self, env: &Env, stream: &'a str) -> anyhow::Result<(&'a str, &'a str)> {
-        if self.uses_default(stream) {
+        if split_url(stream).is_none() {
             self.url.check(env)?;
         }
         locate_stream(stream, &self.url)
-    }
-
-    /// Whether neither a setting nor the stream's URL names the node.
-    pub(crate) fn uses_default(&self, stream: &str) -> bool {
-        self.url.is_default && split_url(stream).is_none()
     }
 }
 
@@ -58,7 +53,7 @@ pub(crate) enum StreamCommand {
         #[arg(long, value_name = "TIME")]
         expires_at: Option<String>,
         /// Close the stream as abandoned after this long without an append or a renewal, for example 30s. Its data
-        /// stays. The default unit is seconds. Requires cluster version 20.
+        /// stays. The default unit is seconds.
         #[arg(long, value_name = "TIME", value_parser = parse_close_after)]
         close_after: Option<u64>,
         #[command(flatten)]
@@ -87,7 +82,7 @@ pub(crate) enum StreamCommand {
         /// input, or as stopped after a signal.
         #[arg(long)]
         close: bool,
-        /// With --close, tell readers why the stream ends. Requires cluster version 20.
+        /// With --close, tell readers why the stream ends.
         #[arg(long, requires = "close")]
         reason: Option<Reason>,
         #[command(flatten)]
@@ -97,7 +92,7 @@ pub(crate) enum StreamCommand {
     ///
     /// The command's stdout and stderr go to stdout, and exactly once to the stream. The stream ends as completed,
     /// failed, stopped or abandoned. Closing it from elsewhere ends the command, but an outage does not. Exits with
-    /// the command's status, and reports an incomplete log on stderr. Requires cluster version 20.
+    /// the command's status, and reports an incomplete log on stderr.
     Run(RunArgs),
     /// Restart a stream's close timer without appending. Fails if the stream is closed.
     Renew {
@@ -110,7 +105,7 @@ pub(crate) enum StreamCommand {
     Close {
         /// Stream name, or its full URL.
         name: String,
-        /// Tell readers why the stream ends. A closed stream keeps its first reason. Requires cluster version 20.
+        /// Tell readers why the stream ends. A closed stream keeps its first reason.
         #[arg(long)]
         reason: Option<Reason>,
         #[command(flatten)]

@@ -29,7 +29,6 @@ pub(crate) async fn run(
     node: &UrlArgs,
     admin: LeftoverArgs,
 ) -> Result<()> {
-    admin.check_cluster(node, prefix)?;
     let (url, prefix) = node.locate(env, prefix)?;
     let prefix = parse(prefix, is_confirmed).map_err(ConfigError)?;
     let client = connect(env, url, &node.credentials)?;

@@ -1,9 +1,8 @@
 //! Names what `headwater delete --prefix` leaves behind, which only the admin API lists.
 
-use super::args::UrlArgs;
 use crate::client::{AdminClient, AdminFlags, decode};
 use crate::credentials::CaArgs;
-use crate::node_address::{DEFAULT_URL, NodeAddress, is_elsewhere};
+use crate::node_address::{DEFAULT_URL, NodeAddress};
 use crate::output::format::{plural, sanitize};
 use crate::{paths, secrets};
 use anyhow::Result;
@@ -13,7 +12,6 @@ use headwater_node_admin_api::defaults::DefaultsList;
 use headwater_node_admin_api::tenants::QuotaList;
 use headwater_node_admin_api::tokens::TokenList;
 use headwater_node_env::Env;
-use headwater_node_server::config::ConfigError;
 use http::{Method, StatusCode};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use std::path::PathBuf;
@@ -29,21 +27,10 @@ pub(crate) struct LeftoverArgs {
     /// With --prefix, the admin API that lists the tokens, defaults and quotas left under it.
     /// Defaults to `http://127.0.0.1:4537` if --url has its default.
     #[arg(long, env = "HEADWATER_ADMIN_URL", value_name = "URL")]
-    admin: Option<String>,
+    pub admin: Option<String>,
     /// File containing the bearer token for --admin.
     #[arg(long, env = "HEADWATER_ADMIN_TOKEN_FILE", hide_env_values = true, value_name = "FILE")]
     admin_token_file: Option<PathBuf>,
-}
-
-impl LeftoverArgs {
-    /// Fails if `stream` would be deleted at the default address, although the admin API is elsewhere.
-    pub(crate) fn check_cluster(&self, node: &UrlArgs, stream: &str) -> Result<(), ConfigError> {
-        let admin = self.admin.as_deref().filter(|url| !url.is_empty());
-        if node.uses_default(stream) && admin.is_some_and(is_elsewhere) {
-            return Err(node.url.refusal("--admin or HEADWATER_ADMIN_URL"));
-        }
-        Ok(())
-    }
 }
 
 /// Never fails, because the streams are deleted by now.

@@ -63,12 +63,12 @@ async fn dispatch(command: StreamCommand, env: Env) -> anyhow::Result<ExitCode> 
         }
         StreamCommand::Head { name, json, node } => inspect::head(&open(&name, &node)?, json).await,
         StreamCommand::Ls(args) => list::run(args, env).await,
-        StreamCommand::Delete { name: Some(name), leftovers, node, .. } => {
-            leftovers.check_cluster(&node, &name)?;
-            lifecycle::delete(&open(&name, &node)?).await
-        }
-        StreamCommand::Delete { name: None, prefix, yes, leftovers, node } => {
-            delete_prefix::run(&env, &prefix.unwrap_or_default(), yes, &node, leftovers).await
+        StreamCommand::Delete { name, prefix, yes, leftovers, mut node } => {
+            node.url.admin_flag.clone_from(&leftovers.admin);
+            match name {
+                Some(name) => lifecycle::delete(&open(&name, &node)?).await,
+                None => delete_prefix::run(&env, &prefix.unwrap_or_default(), yes, &node, leftovers).await,
+            }
         }
     };
     result.map(|()| ExitCode::SUCCESS)

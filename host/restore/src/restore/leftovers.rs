@@ -5,13 +5,12 @@
 
 use super::pinned_archive_of;
 use anyhow::Result;
+use headwater_node_store::layout::RESTORES;
 use headwater_node_store::{Generation, Store, StoreError};
 use object_store::path::Path;
 
-const PREFIX: &str = "restores";
-
 fn key(attempt: Generation) -> Path {
-    Path::from(format!("{PREFIX}/{}-{:032x}", attempt.number, attempt.cluster))
+    Path::from(format!("{RESTORES}/{}-{:032x}", attempt.number, attempt.cluster))
 }
 
 fn parse(path: &Path) -> Option<Generation> {
@@ -29,7 +28,7 @@ pub(super) async fn record(store: &Store, attempt: Generation) -> Result<(), Sto
 
 /// Cleans up after every attempt whose outcome is known. Any process may do so at any time.
 pub async fn delete_leftovers(store: &Store) -> Result<()> {
-    let keys = store.list_objects(&Path::from(PREFIX)).await?;
+    let keys = store.list_objects(&Path::from(RESTORES)).await?;
     let mut result = Ok(());
     for attempt in keys.iter().filter_map(parse) {
         result = result.and(delete(store, attempt).await);

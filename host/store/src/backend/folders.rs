@@ -66,10 +66,9 @@ impl Folders {
 
     /// Whether the root is missing or holds no store. A store that has only lost its id can be repaired.
     pub(crate) fn is_gone(&self) -> bool {
-        let signs =
-            [layout::cluster(), layout::archives(), layout::wal_store_owner()].map(|key| self.path(&key));
         match self.disk.list(&self.root) {
-            Ok(entries) => !signs.iter().any(|sign| entries.contains(sign)),
+            // The mark of a backup lies deeper. A backup in the place of the store does not count.
+            Ok(entries) => !layout::marks().iter().any(|mark| entries.contains(&self.path(mark))),
             Err(error) => matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory),
         }
     }
