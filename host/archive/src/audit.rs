@@ -9,7 +9,6 @@ use crate::writer::Writer;
 use crate::{Archive, ArchiveError, parts, prune};
 use futures_util::future::{join, join_all, try_join};
 use headwater_node_metadata::Command;
-use headwater_node_metadata::version::V15;
 use headwater_node_raft::BoxError;
 use headwater_node_store::IdObject;
 use object_store::path::Path;
@@ -41,10 +40,6 @@ pub(crate) async fn find_loss(
 ) -> Result<Option<LostObject>, ArchiveError> {
     let archive = &writer.archive;
     let floor = writer.metadata.view().archive_floor();
-    if writer.metadata.view().version() < V15 {
-        return Ok(None);
-    }
-
     let needed = match writer.known_head().await {
         Ok(Some(head)) => floor.segment..head.number + 1,
         Ok(None) => return Ok(None),

@@ -15,8 +15,8 @@ pub enum ArchiveError {
     Store(#[from] StoreError),
     /// Nothing was ever archived.
     #[error(
-        "the store has no metadata archive under {0}. Archiving starts with `headwater upgrade finalize`; until \
-         then, only the nodes' data directories hold the metadata"
+        "the store has no metadata archive under {0}. A cluster at version 14 has none: only the nodes' data \
+         directories hold its metadata. Start this release on them, which begins the archive"
     )]
     Absent(Path),
     /// A required object does not exist.

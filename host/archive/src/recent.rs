@@ -8,7 +8,6 @@ use crate::{Archive, ArchiveError};
 use bytes::Bytes;
 use headwater_node_env::{BoxFuture, fail_point};
 use headwater_node_metadata::State;
-use headwater_node_metadata::version::V20;
 use headwater_node_raft::{Metadata, RecentSource};
 use headwater_node_store::is_wal_idle;
 use headwater_node_store::wal::{Wal, WalError};
@@ -45,8 +44,7 @@ pub fn log_recent(
         return Box::pin(async move { log_segments(&archive, &source, &metadata, &wal, place).await });
     }
     Box::pin(async move {
-        metadata.wait_for(|view| view.version() >= V20).await;
-        // A restore reads the WALs of the sessions that the archive knows, and an earlier release must refuse it.
+        // A restore reads only the WALs of the sessions that the archive knows.
         let index = metadata.view().index();
         while metadata.archive(index).await.is_err() {}
         let source = metadata.attach_wal(wal.session(), place == WalPlace::MainPaced);

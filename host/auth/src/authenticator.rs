@@ -13,7 +13,7 @@ use crate::signature::{Claims, SIGNING_MS, VERIFYING_MS};
 use crate::{CounterSnapshot, Counters, token};
 use headwater_node_env::{BoxFuture, Env, count};
 use headwater_node_metadata::access::{AccessCommand, RateLimits, Token, TokenId, UrlKey};
-use headwater_node_metadata::{Command, Outcome, Rejection, sha256};
+use headwater_node_metadata::{Command, Outcome, sha256};
 use headwater_node_raft::Log;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -323,14 +323,8 @@ impl Authenticator {
             let mut key = UrlKey { secret: [0; 32], created_ms: now_ms };
             self.env.entropy.fill(&mut key.secret);
             let outcome = self.log.propose(Command::Access(AccessCommand::AddUrlKey(last + 1, key))).await;
-            match outcome {
-                Ok(Outcome::Applied(_) | Outcome::Redundant(_)) => {}
-                Ok(Outcome::Rejected(Rejection::NeedsVersion(_))) => {
-                    return Err(Denial::Unavailable(
-                        "cannot sign URLs yet: run `headwater upgrade finalize`",
-                    ));
-                }
-                _ => return Err(NO_URL_KEY),
+            if !matches!(outcome, Ok(Outcome::Applied(_) | Outcome::Redundant(_))) {
+                return Err(NO_URL_KEY);
             }
         }
         let (number, key) = newest();

@@ -75,7 +75,6 @@ impl ListOptions {
         if let Some(name) = &self.after {
             query.append_pair("after", name);
         }
-        // Earlier releases reject the parameter.
         if self.descending {
             query.append_pair("order", "desc");
         }

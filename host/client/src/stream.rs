@@ -143,7 +143,7 @@ impl Stream {
     }
 
     /// Binds the handle to the first stream that it creates or inspects. If another stream then takes the name,
-    /// appends, renewals and closes fail with [`NotFound`](ErrorKind::NotFound). Requires cluster version 22.
+    /// appends, renewals and closes fail with [`NotFound`](ErrorKind::NotFound).
     #[must_use]
     pub fn pinned(self) -> Stream {
         Stream { tag: Some(Arc::default()), ..self }

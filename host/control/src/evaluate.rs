@@ -1,7 +1,6 @@
 //! Calls the active policy outside the state machine.
 
 use crate::Controller;
-use headwater_node_metadata::version::V16;
 use headwater_node_metadata::{Placement, Session, View};
 use headwater_node_peer::ClusterTraffic;
 use headwater_node_policy::{LivePlanner, Planner, Purpose};
@@ -46,8 +45,7 @@ impl Controller {
 
     /// Collects the cluster's traffic if the view's policy uses it.
     pub async fn traffic(&self, view: &Arc<View>) -> Result<ClusterTraffic, EvaluateError> {
-        let may_use = view.version() >= V16 && view.policy_settings().can_refuse;
-        let is_used = may_use
+        let is_used = view.policy_settings().can_refuse
             && self.evaluate_concurrently(Purpose::DryRun, view, |view, it| view.inputs(it).traffic).await?;
         Ok(self.traffic_if(is_used).await)
     }

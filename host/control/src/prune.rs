@@ -3,7 +3,6 @@
 
 use crate::Controller;
 use crate::orphans::delete_orphans;
-use headwater_node_metadata::version::V15;
 use headwater_node_metadata::{Command, NodeId, Session, View};
 use headwater_node_store::collect;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -26,7 +25,7 @@ pub(crate) async fn run(controller: Arc<Controller>) {
     loop {
         controller.env.clock.sleep(INTERVAL).await;
         let view = controller.metadata.view();
-        if !controller.metadata.status().is_leader || view.version() < V15 {
+        if !controller.metadata.status().is_leader {
             sweep = None;
             continue;
         }

@@ -4,7 +4,6 @@ use crate::Controller;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use headwater_node_metadata::Session;
-use headwater_node_metadata::version::V17;
 use headwater_node_raft::Log;
 use headwater_node_store::look_for_seal;
 use headwater_node_stream::Streams;
@@ -66,7 +65,7 @@ pub(crate) async fn watch_for_seal(controller: Arc<Controller>, streams: Streams
     loop {
         controller.env.clock.sleep(SEAL_INTERVAL).await;
         let has_lease = lease.holds(streams.session());
-        if !has_lease && !had_lease && controller.metadata.view().version() >= V17 {
+        if !has_lease && !had_lease {
             look_for_seal(streams.wal(), controller.stores.wal()).await;
         }
         had_lease = has_lease;

@@ -134,10 +134,9 @@ impl State {
     }
 
     /// Ranges that include every object whose unreferenced bytes may be deleted data. They are ordered by their
-    /// first object, and can overlap. Below cluster version 18, they include all objects.
+    /// first object, and can overlap.
     pub fn unchecked(&self) -> impl Iterator<Item = ObjectRange> {
-        let all = (self.version < V18).then(|| self.object_ranges());
-        all.into_iter().flatten().chain(self.unchecked.keys())
+        self.unchecked.keys()
     }
 
     /// The streams that have a run with trimmed or deleted bytes.

@@ -10,7 +10,7 @@ use crate::state::State;
 use crate::storage::Order;
 use crate::storage::layer::{Layer, Unhashed};
 use crate::tenant::Usage;
-use crate::version::{V15, V18};
+use crate::version::V15;
 use imbl::OrdSet;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -23,6 +23,7 @@ pub(crate) struct Names {
     pub(crate) stored: Layer<Arc<str>, Unhashed<StreamId>>,
     /// The canonical form of each stored name that differs from it.
     pub(crate) aliases: OrdSet<(Arc<str>, StreamId)>,
+    /// Only stored, in the engine's head, from which 0.2.0 continues the count.
     pub(crate) long_name_bytes: u64,
 }
 
@@ -111,14 +112,9 @@ impl State {
         self.version >= V15
     }
 
-    /// The bytes of all names beyond their first 256.
-    pub(crate) fn long_name_bytes(&self) -> u64 {
-        self.derived.names.long_name_bytes
-    }
-
-    /// The same for the names that stay in memory. Below cluster version 18, each snapshot has all of them there.
+    /// The bytes beyond the first 256 of the names that stay in memory.
     pub fn resident_long_name_bytes(&self) -> u64 {
-        if self.version >= V18 { self.streams.open_long_name_bytes() } else { self.long_name_bytes() }
+        self.streams.open_long_name_bytes()
     }
 
     /// Whether an open stream has this name. Reads nothing from the disk.

@@ -3,12 +3,12 @@
 //! A released variant never changes, so an operation that has gained an input has several. Each constructor picks
 //! the oldest one that can carry its input. Below that variant's cluster version, the proposal is rejected.
 
-use crate::closing::{CloseAfter, CloseOptions, CloseReasons, CommitExtension, Renewal};
+use crate::closing::{CloseOptions, CloseReasons, CommitExtension, Renewal};
 use crate::command::{Command, CreateStream, Recovered, StreamRun};
 use crate::decision::{Config, Decision, DecisionExtension, PlacementCause, Settings, Trigger, clean_reason};
 use crate::model::*;
 use crate::state::State;
-use crate::version::{V15, V16, V20};
+use crate::version::V20;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,36 +25,14 @@ pub enum InitialOwnership {
 }
 
 impl State {
-    /// The command that creates a stream.
-    pub fn create_command(
-        &self,
-        create: CreateStream,
-        mut closing: CloseOptions,
-        ownership: InitialOwnership,
-    ) -> Command {
-        // Before cluster version 20 there is no default close timer, so `Never` means the same as `Default`.
-        if closing.after == CloseAfter::Never && self.version < V20 {
-            closing.after = CloseAfter::Default;
-        }
-
-        let is_placed = ownership == InitialOwnership::Placed;
-        match ownership {
-            InitialOwnership::Opened => Command::CreateOpened { create, closing },
-            _ if closing != CloseOptions::default() => {
-                Command::CreateWithClosing { create, is_placed, closing }
-            }
-            InitialOwnership::Placed => Command::CreatePlaced(create),
-            InitialOwnership::Unplaced => Command::CreateStream(create),
-        }
-    }
-
     /// The command that requests an owner. It has the cause only if a policy could see it.
     pub fn place_command(&self, stream: StreamId, cause: PlacementCause) -> Command {
         let is_visible = self.policy_settings().can_refuse || self.active.shadow.is_some();
         let is_first = || self.stream(stream).is_some_and(|it| self.trigger_for(it) == Trigger::FirstUse);
-        match self.version >= V16 && cause != PlacementCause::Unknown && is_visible && is_first() {
-            true => Command::PlaceFirst { stream, cause },
-            false => Command::Place { stream },
+        if cause != PlacementCause::Unknown && is_visible && is_first() {
+            Command::PlaceFirst { stream, cause }
+        } else {
+            Command::Place { stream }
         }
     }
 
@@ -66,25 +44,18 @@ impl State {
         trigger: Trigger,
         reason: impl AsRef<str>,
     ) -> Command {
-        let epoch = stream.epoch;
-        let stream = stream.id;
-        if self.version < V15 {
-            return Command::Transfer { stream, epoch, target };
-        }
-        let basis = self.constraints_index();
-        let reason = clean_reason(reason.as_ref());
         Command::TransferChecked {
-            stream,
-            epoch,
+            stream: stream.id,
+            epoch: stream.epoch,
             target,
-            basis,
+            basis: self.constraints_index(),
             trigger,
-            reason,
+            reason: clean_reason(reason.as_ref()),
             added: DecisionExtension::default(),
         }
     }
 
-    /// Like [`State::transfer_command`]. From cluster version 16 it also records who decided, and the stream's group.
+    /// Like [`State::transfer_command`], but also records who decided, and the stream's group.
     pub fn decided_transfer(
         &self,
         stream: &Stream,
@@ -94,10 +65,9 @@ impl State {
         group: Option<Arc<str>>,
     ) -> Command {
         let mut command = self.transfer_command(stream, target, trigger, &decision.reason);
-        if let Command::TransferChecked { added, .. } = &mut command
-            && self.version >= V16
-        {
-            (added.group, added.native) = (group, decision.by == Digest::BUILTIN);
+        if let Command::TransferChecked { added, .. } = &mut command {
+            added.group = group;
+            added.native = decision.by == Digest::BUILTIN;
         }
         command
     }
@@ -146,6 +116,19 @@ impl State {
 }
 
 impl Command {
+    /// Creates a stream.
+    pub fn create(create: CreateStream, closing: CloseOptions, ownership: InitialOwnership) -> Command {
+        let is_placed = ownership == InitialOwnership::Placed;
+        match ownership {
+            InitialOwnership::Opened => Command::CreateOpened { create, closing },
+            _ if closing != CloseOptions::default() => {
+                Command::CreateWithClosing { create, is_placed, closing }
+            }
+            InitialOwnership::Placed => Command::CreatePlaced(create),
+            InitialOwnership::Unplaced => Command::CreateStream(create),
+        }
+    }
+
     /// Releases a stream. `renewal` is the state of its close timer, if that is running.
     pub fn release(
         stream: StreamId,

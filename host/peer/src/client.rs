@@ -9,7 +9,6 @@ use crate::{
 };
 use futures_util::future::join_all;
 use headwater_node_env::{BoxFuture, Env};
-use headwater_node_metadata::version::{V16, V18};
 use headwater_node_metadata::{
     CloseReason, Digest, Interest, NodeId, Position, Session, StreamId, SubscriptionId, Tails,
 };
@@ -31,7 +30,7 @@ const ERASE_TIMEOUT: Duration = Duration::from_secs(25);
 /// Why an RPC returned no value.
 #[derive(Debug, thiserror::Error)]
 pub enum RpcError {
-    /// The node has no such value. Builds that only support cluster version 14 also report unknown RPCs so.
+    /// The node has no such value.
     #[error("peer has no such value")]
     NotFound,
     /// The node's build does not know the RPC.
@@ -134,19 +133,16 @@ impl PeerClient {
             .collect()
     }
 
-    /// The traffic of all streams. Below cluster version 16, no node is asked and all are missing.
+    /// The traffic of all streams.
     pub fn traffic(&self) -> BoxFuture<'_, ClusterTraffic> {
         Box::pin(async {
-            let mut reports = PerNode::new();
-            if self.metadata.view().version() >= V16 {
-                reports = self.broadcast(Rpc::Flows, || self.local.flows()).await;
-            }
+            let reports = self.broadcast(Rpc::Flows, || self.local.flows()).await;
             let view = self.metadata.view();
             self.env.blocking(move || ClusterTraffic::combine(&view, reports)).await
         })
     }
 
-    /// See [`PeerService::traffic_history`]. For other nodes only, from cluster version 16.
+    /// See [`PeerService::traffic_history`]. For other nodes only.
     pub async fn traffic_history(&self, node: NodeId) -> Result<Vec<(Duration, TrafficCounters)>, RpcError> {
         self.call(node, Rpc::TrafficHistory, async { None }).await
     }
@@ -161,7 +157,7 @@ impl PeerClient {
         self.call(owner, Rpc::Tail(stream), self.local.tail(stream)).await
     }
 
-    /// See [`PeerService::ending`]. Needs cluster version 20.
+    /// See [`PeerService::ending`].
     pub async fn ending(&self, owner: NodeId, stream: StreamId) -> Result<Option<CloseReason>, RpcError> {
         self.call(owner, Rpc::Ending(stream), async { self.local.ending(stream) }).await
     }
@@ -197,7 +193,7 @@ impl PeerClient {
         self.call_with(node, Rpc::Excerpt, rpc::encode(&request), local).await
     }
 
-    /// See [`PeerService::page`]. [`Extent::Whole`] needs cluster version 18.
+    /// See [`PeerService::page`].
     pub async fn page(
         &self,
         node: NodeId,
@@ -209,15 +205,12 @@ impl PeerClient {
         self.call_with(node, call, rpc::encode(&request), local).await
     }
 
-    /// See [`PeerService::wake_errors`]. Below cluster version 18, no node is asked.
+    /// See [`PeerService::wake_errors`].
     pub async fn wake_errors(&self) -> PerNode<BTreeMap<SubscriptionId, WakeError>> {
-        if self.metadata.view().version() < V18 {
-            return PerNode::new();
-        }
         self.broadcast(Rpc::WakeErrors, || self.local.wake_errors()).await
     }
 
-    /// See [`PeerService::erase_session`]. From cluster version 17.
+    /// See [`PeerService::erase_session`].
     pub async fn erase_session(&self, node: NodeId) -> Result<Result<Session, String>, RpcError> {
         let call = self.dispatch(node, Rpc::EraseSession, rpc::encode(&()), self.local.erase_session());
         self.env.timeout(ERASE_TIMEOUT, call).await.ok_or(RpcError::Timeout)?

@@ -77,25 +77,25 @@ pub(crate) enum Rpc {
     Page,
     /// Looks for the store marker in the body.
     CompareStore,
-    /// Gets the node's part of each stream's traffic. From cluster version 16.
+    /// Gets the node's part of each stream's traffic.
     Flows,
-    /// Gets the node's recent request counters. From cluster version 16.
+    /// Gets the node's recent request counters.
     TrafficHistory,
     /// Gets the version of the node's binary.
     Version,
     /// Lists the running recoveries.
     Recoveries,
-    /// Deletes the session's copies of deleted data. From cluster version 17.
+    /// Deletes the session's copies of deleted data.
     EraseSession,
-    /// Like `Page`, with more of each message. From cluster version 18.
+    /// Like `Page`, with more of each message.
     WholePage,
-    /// Lists the last error of each subscription. From cluster version 18.
+    /// Lists the last error of each subscription.
     WakeErrors,
     /// Asks for idle streams to be released.
     ReleaseIdle,
     /// Counts the faults of each policy.
     PolicyFaults,
-    /// Gets the reason of a close that may not be committed yet. From cluster version 20.
+    /// Gets the reason of a close that may not be committed yet.
     Ending(StreamId),
     /// Announces that the caller is refusing writers.
     Outage,
@@ -103,7 +103,7 @@ pub(crate) enum Rpc {
     RequestClasses,
     /// Gets the classes of the requests on which the shadow policy differs.
     ShadowClasses,
-    /// Asks whether clients need credentials. Earlier releases reject it.
+    /// Asks whether clients need credentials.
     RequiresTokens,
 }
 

@@ -14,8 +14,7 @@ use crate::routing::{
 };
 use crossbeam_queue::ArrayQueue;
 use headwater_node_env::{add, count};
-use headwater_node_metadata::decision::{self, Config, Context, Inputs};
-use headwater_node_metadata::version::V16;
+use headwater_node_metadata::decision::{self, Config, Context};
 use headwater_node_metadata::{Digest, NodeId, State, Stream, View, least_ratio};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -238,7 +237,7 @@ impl Shadow {
         let previous = stream.ownership.last_node();
         let trigger = state.trigger_for(stream);
 
-        let inputs = if state.version() >= V16 { self.placement.inputs() } else { Inputs::default() };
+        let inputs = self.placement.inputs();
         let group = inputs.groups.then(|| context::group(&self.placement, Limits::STANDARD, &subject.name));
         let result = group.unwrap_or(Ok(None)).and_then(|group| {
             let context =

@@ -4,7 +4,6 @@
 //! follow the oldest only by the tolerance: 10 % of the age limit or 15 s, whichever is more.
 
 use crate::write::checkpoint::RecordMeta;
-use headwater_node_metadata::version::V16;
 use headwater_node_metadata::{Run, State, StreamId};
 use std::time::Duration;
 
@@ -14,11 +13,6 @@ pub(crate) const COMMIT_SPAN: Duration = Duration::from_secs(11);
 const RESERVED_SECONDS: u64 = 15;
 /// Compaction allows for an age limit of this or more being set later.
 const ASSUMED_LIMIT_SECONDS: u64 = 86_400;
-
-/// Whether data objects also record the seconds in which appends were accepted.
-pub(crate) fn stores_times(state: &State) -> bool {
-    state.version() >= V16
-}
 
 /// The timestamp of recovered records, in Unix milliseconds.
 pub(crate) fn recovered_at(records: &[RecordMeta], now_ms: u64) -> u64 {

@@ -30,7 +30,7 @@ pub struct Create {
     pub fork: Option<ForkFrom>,
     /// The retention limits.
     pub retention: Retention,
-    /// The close timer and the close reason. A limit or a reason needs cluster version 20.
+    /// The close timer and the close reason.
     pub closing: CloseOptions,
     /// Fail with `NotFound` instead of creating a stream.
     pub must_exist: bool,

@@ -201,7 +201,6 @@ impl Streams {
         let idle = Arc::new(IdleRelease::new(inner.clone()));
 
         spawn_critical("stream-session", inner.clone().watch_session());
-        spawn_critical("wal-version", inner.clone().follow_cluster_version());
         spawn_critical("commit", inner.clone().commit_loop());
         spawn_critical("quotas", inner.clone().quota_loop());
         spawn_critical("idle-release", idle.clone().run());
@@ -504,24 +503,6 @@ impl Inner {
             }
         }
         self.end_session();
-    }
-
-    /// Switches the WAL to the newest format when an upgrade is finalized.
-    async fn follow_cluster_version(self: Arc<Self>) {
-        let mut views = self.log.views();
-        let mut ended = self.ended.subscribe();
-        loop {
-            let version = self.log.view().version();
-            self.wal.set_cluster_version(version);
-            if version == headwater_node_metadata::version::LATEST {
-                return;
-            }
-            tokio::select! {
-                biased;
-                _ = ended.wait_for(|ended| *ended) => return,
-                Ok(()) = views.changed() => {}
-            }
-        }
     }
 
     /// Stops all acknowledgements and wakes all waiters.

@@ -266,10 +266,8 @@ impl Inner {
         stream: &Arc<Stream>,
         body: String,
     ) -> Result<(), EventError> {
-        // Before version 16, the owner recognizes a wake event by its lack of `Headwater-Time-Left`.
-        let method = if self.log.view().version() >= version::V16 { WAKE_METHOD } else { "POST" };
         let request = Request::builder()
-            .method(method)
+            .method(WAKE_METHOD)
             .uri(&*stream.name)
             .header(header::CONTENT_TYPE, stream.content_type.as_bytes())
             .body(Full::new(Bytes::from(body)).map_err(|never| match never {}).boxed_unsync())
@@ -329,8 +327,6 @@ fn classify_response(status: StatusCode, headers: &HeaderMap) -> EventError {
     let after = headers.get(header::RETRY_AFTER).and_then(|after| after.to_str().ok()?.parse::<u64>().ok());
     match after {
         Some(after) if Duration::from_secs(after) <= EVENT_TIMEOUT => EventError::Retryable(why),
-        // The owner has reached version 16 before this node.
-        _ if status == StatusCode::UNAUTHORIZED => EventError::Retryable(why),
         // Without the header the event may have been written. A long delay means a damaged stream awaiting an
         // operator.
         _ => EventError::Permanent(why),
@@ -367,8 +363,6 @@ mod tests {
         assert!(again(Some(1)));
         assert!(!again(Some(60)), "a damaged stream needs an operator");
         assert!(!again(None), "it may have been written");
-        let upgraded = classify_response(StatusCode::UNAUTHORIZED, &HeaderMap::new());
-        assert!(matches!(upgraded, EventError::Retryable(_)));
     }
 
     #[test]

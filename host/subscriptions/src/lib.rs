@@ -42,11 +42,10 @@ use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use tokio::sync::Semaphore;
 use webhook::Sender;
 
-/// The method of a peer request that appends a wake event, from cluster version 16. It needs no credential. The
-/// frontend never forwards it, so clients cannot send one.
+/// The method of a peer request that appends a wake event. It needs no credential. The frontend never forwards it,
+/// so clients cannot send one.
 pub const WAKE_METHOD: &str = "HEADWATER-WAKE";
 
 /// Maximum durable ends in one command.
@@ -131,7 +130,6 @@ struct Inner {
     agreed_ms: AgreedMs,
     keys: Keyring,
     sender: Sender,
-    creating: Semaphore,
     counters: Counters,
     errors: LastErrors,
 }
@@ -200,22 +198,9 @@ impl Dependencies {
         let keys = Keyring::new(&settings.secret, settings.secondary_secret.as_deref());
         let sender = Sender::new(env.clone(), settings.loopback);
         let counters = Counters::default();
-        let creating = Semaphore::new(1);
         let errors = LastErrors::default();
-        let inner = Inner {
-            node,
-            address,
-            log,
-            peers,
-            streams,
-            env,
-            agreed_ms,
-            keys,
-            sender,
-            creating,
-            counters,
-            errors,
-        };
+        let inner =
+            Inner { node, address, log, peers, streams, env, agreed_ms, keys, sender, counters, errors };
         Subscriptions { inner: Arc::new(inner) }
     }
 }
@@ -252,9 +237,7 @@ impl Subscriptions {
             inner.sender.check(url).await?;
             inner.key().await?;
         }
-        // Before cluster version 18, a create may scan many streams. Serialize them so that other commands can
-        // interleave.
-        let _permit = inner.creating.acquire().await;
+
         new.tails = inner.tails(&new.interest).await;
         new.now_ms = inner.now_ms().await?;
         let (response, applied) = inner.propose(Subscribe::Create(new)).await?;
@@ -263,7 +246,7 @@ impl Subscriptions {
         Ok((view.subscription(id).cloned().ok_or(SubscriptionError::Missing)?, applied))
     }
 
-    /// Changes the settings of a subscription, and returns it. Needs cluster version 21.
+    /// Changes the settings of a subscription, and returns it.
     pub async fn change(
         &self,
         root: &str,

@@ -50,7 +50,7 @@ impl Operation for AppendBatch {
             body.extend([&*self.heads[entry % self.heads.len()], &self.record, "\"}\n"]);
         }
         let response = connection.call(Method::POST, &self.url, body.into()).await?;
-        ensure!(response.status != 404, "{} does not exist; upgrade the server, or omit --batch", self.url);
+        ensure!(response.status != 404, "{} does not exist; omit --batch", self.url);
         let mut stored = 0;
         for result in serde_json::Deserializer::from_slice(&response.expect(&[200])?.body).into_iter() {
             let EntryResult { status, problem } = result.context("invalid result of a batch")?;

@@ -93,10 +93,9 @@ impl Transfer {
             (None, None) => {}
             (Some(kept), Some(wanted)) if kept == wanted => {}
             (None, Some(wanted)) if !self.is_copy_on_headwater => self.dropped_reason = Some(wanted),
-            (None, Some(wanted)) => bail!(
-                "the destination is closed without a reason, but the source as {wanted}; upgrade the \
-                 destination if it runs an earlier release, and then {REMEDY}"
-            ),
+            (None, Some(wanted)) => {
+                bail!("the destination is closed without a reason, but the source as {wanted}; {REMEDY}")
+            }
             (Some(kept), Some(wanted)) => {
                 bail!("the destination is closed as {kept}, but the source as {wanted}; {REMEDY}")
             }

@@ -57,14 +57,13 @@ struct SetArgs {
     #[arg(long, value_name = "SIZE", group = "settings", value_parser = limit::size)]
     retain_bytes: Option<Limit<u64>>,
     /// Place and open a stream when it is created, so that its first append is quicker. For streams that are written
-    /// at once. Requires cluster version 19.
+    /// at once.
     #[arg(long, group = "settings")]
     open_on_create: bool,
     /// Lift --open-on-create.
     #[arg(long, group = "settings", conflicts_with = "open_on_create")]
     no_open_on_create: bool,
     /// Close a stream as abandoned after this long without an append or a renewal, for example 30s. Its data stays.
-    /// Requires cluster version 20.
     #[arg(long, value_name = "TIME", group = "settings", value_parser = limit::time)]
     close_after: Option<Limit<String>>,
     /// Lift the TTL, the retention limits and the close timer. Those of shorter prefixes do not apply either.

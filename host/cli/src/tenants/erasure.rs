@@ -12,7 +12,7 @@ const PATH: &str = "/admin/erasure";
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ErasureArgs {
-    /// Set the deadline, from 24h to 365d. A longer one copies less live data. Requires cluster version 18.
+    /// Set the deadline, from 24h to 365d. A longer one copies less live data.
     #[arg(long, value_name = "TIME")]
     deadline: Option<String>,
     #[command(flatten)]

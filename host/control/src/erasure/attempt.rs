@@ -8,11 +8,10 @@ use futures_util::future::join_all;
 use futures_util::stream::{StreamExt, iter};
 use headwater_node_admin_api::purge::PurgeStep;
 use headwater_node_metadata::erasure::{Erased, ErasureCommand};
-use headwater_node_metadata::version::V18;
 use headwater_node_metadata::{Command, Retired, Session, View};
 use headwater_node_store::collect;
 use headwater_node_stream::Streams;
-use headwater_node_stream::erase::{ObjectSizes, Progress};
+use headwater_node_stream::erase::Progress;
 use std::time::Duration;
 
 /// How long a failover may delay an attempt.
@@ -24,13 +23,12 @@ const SHORT_GRACE_PERIOD: Duration = Duration::from_secs(1);
 const CONCURRENT_SESSIONS: usize = 16;
 const PINNED: &str = "a backup has suspended deletion; wait until it ends, or stop it and wait a minute";
 
-/// Returns how far deleted data is gone, or what holds that up.
+/// Returns the log index up to which deleted data is gone, or what holds that up.
 pub(super) async fn run(
     controller: &Controller,
     streams: &Streams,
-    sizes: &mut ObjectSizes,
     is_urgent: bool,
-) -> Result<Erased, Vec<String>> {
+) -> Result<u64, Vec<String>> {
     let metadata = &controller.metadata;
     let erasures = &controller.erasures;
     let enter = |step| erasures.update(|it| (it.step, it.blockers) = (step, Vec::new()));
@@ -44,7 +42,6 @@ pub(super) async fn run(
     let view = metadata.view();
     let earlier = erasures.state.lock().current.clone();
     let erased = Erased { index: view.index(), started_ms };
-    let can_record = view.version() >= V18;
     let report = |progress: Progress| {
         erasures.update(|it| {
             it.unchecked_objects = progress.unchecked;
@@ -53,7 +50,7 @@ pub(super) async fn run(
             it.copied_bytes = earlier.copied_bytes + progress.copied_bytes;
         });
     };
-    let mut eraser = streams.eraser(view, sizes, &report).await;
+    let mut eraser = streams.eraser(view, &report);
 
     enter(PurgeStep::Objects);
     let first = eraser.rewrite().await;
@@ -73,11 +70,10 @@ pub(super) async fn run(
     if !blockers.is_empty() {
         return Err(if metadata.view().is_pinned() { vec![PINNED.to_owned()] } else { blockers });
     }
-    if can_record {
-        let recorded = metadata.propose(Command::Erasure(ErasureCommand::Finish(erased))).await;
-        recorded.map_err(|error| vec![format!("cannot record the erasure in the metadata: {error}")])?;
-    }
-    Ok(erased)
+
+    let recorded = metadata.propose(Command::Erasure(ErasureCommand::Finish(erased))).await;
+    recorded.map_err(|error| vec![format!("cannot record the erasure in the metadata: {error}")])?;
+    Ok(erased.index)
 }
 
 /// Has every registered session delete its own copies. One that ends meanwhile is left to the next step.

@@ -9,10 +9,7 @@ use crate::Controller;
 use headwater_node_admin_api::purge::{Purge, PurgeStep};
 use headwater_node_env::Backoff;
 use headwater_node_metadata::View;
-use headwater_node_metadata::erasure::Erased;
-use headwater_node_metadata::version::{V17, V18};
 use headwater_node_stream::Streams;
-use headwater_node_stream::erase::ObjectSizes;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,22 +39,19 @@ struct State {
     done: Purge,
     /// The one in progress. Its figures cover all attempts.
     current: Purge,
-    /// When the last complete erasure began, in Unix milliseconds.
-    started_ms: Option<u64>,
 }
 
 impl Controller {
     /// An erasure is due after half the deadline. The rest is for the work and for failures.
     fn is_erasure_due(&self, uptime: Duration) -> bool {
         let view = self.metadata.view();
-        if uptime < CHECK_INTERVAL || !self.metadata.status().is_leader || view.version() < V17 {
+        if uptime < CHECK_INTERVAL || !self.metadata.status().is_leader {
             return false;
         }
-        let last_ms = self.erasures.last_ms(&view);
-        if last_ms.is_none() && uptime >= SHORT_UPTIME {
+        if view.last_erasure().is_none() && uptime >= SHORT_UPTIME {
             return true;
         }
-        let Some(since_ms) = last_ms.or_else(|| view.oldest_data_ms()) else { return false };
+        let Some(since_ms) = unerased_since_ms(&view) else { return false };
         let now_ms = self.env.now_ms();
         match now_ms.checked_sub(since_ms) {
             Some(age) => Duration::from_millis(age) >= view.erasure_deadline() / 2,
@@ -82,20 +76,11 @@ impl Controller {
 }
 
 impl Erasures {
-    /// How long deleted data may have remained, and what holds this node's erasure up. `None` below cluster
-    /// version 18, which does not record erasures.
-    pub fn age(&self, view: &View, now_ms: u64) -> Option<(Duration, Vec<String>)> {
-        if view.version() < V18 {
-            return None;
-        }
-        let since_ms = self.last_ms(view).or_else(|| view.oldest_data_ms());
-        let age = Duration::from_millis(now_ms.saturating_sub(since_ms.unwrap_or(now_ms)));
-        Some((age, self.state.lock().current.blockers.clone()))
-    }
-
-    /// When the last complete erasure began. Below cluster version 18, a process knows only its own.
-    fn last_ms(&self, view: &View) -> Option<u64> {
-        view.last_erasure().map(|last| last.started_ms).or(self.state.lock().started_ms)
+    /// How long deleted data may have remained, and what holds this node's erasure up.
+    pub fn age(&self, view: &View, now_ms: u64) -> (Duration, Vec<String>) {
+        let since_ms = unerased_since_ms(view).unwrap_or(now_ms);
+        let age = Duration::from_millis(now_ms.saturating_sub(since_ms));
+        (age, self.state.lock().current.blockers.clone())
     }
 
     fn update(&self, change: impl FnOnce(&mut Purge)) {
@@ -107,21 +92,24 @@ impl Erasures {
         state.wanted > state.done.index
     }
 
-    fn finish(&self, Erased { index, started_ms }: Erased) {
+    fn finish(&self, index: u64) {
         let state = &mut *self.state.lock();
         state.done = std::mem::take(&mut state.current);
         (state.done.index, state.done.step) = (index, PurgeStep::Done);
-        state.started_ms = Some(started_ms);
         let Purge { rewritten_objects, copied_bytes, .. } = state.done;
         tracing::info!(index, rewritten_objects, copied_bytes, "erased deleted data");
     }
+}
+
+/// Everything that was deleted before this time is gone. In Unix milliseconds.
+fn unerased_since_ms(view: &View) -> Option<u64> {
+    view.last_erasure().map(|last| last.started_ms).or_else(|| view.oldest_data_ms())
 }
 
 /// Runs until cancelled.
 pub(crate) async fn run(controller: Arc<Controller>, streams: Streams) {
     let env = &controller.env;
     let erasures = &controller.erasures;
-    let mut sizes = ObjectSizes::default();
     let mut backoff = Backoff::new(MIN_RETRY_DELAY, MAX_RETRY_DELAY);
     let started = env.clock.monotonic();
 
@@ -129,9 +117,9 @@ pub(crate) async fn run(controller: Arc<Controller>, streams: Streams) {
         let uptime = env.clock.monotonic().saturating_sub(started);
         let delay = if controller.is_erasure_due(uptime) || erasures.is_requested() {
             let is_urgent = uptime < SHORT_UPTIME;
-            match attempt::run(&controller, &streams, &mut sizes, is_urgent).await {
-                Ok(erased) => {
-                    erasures.finish(erased);
+            match attempt::run(&controller, &streams, is_urgent).await {
+                Ok(index) => {
+                    erasures.finish(index);
                     backoff.reset();
                     continue;
                 }

@@ -195,18 +195,7 @@ fn version_15_ignores_optional_inputs() {
         let stream = cluster.create(ONE, "/a/4");
         let first = Command::PlaceFirst { stream, cause: PlacementCause::Read };
         assert_eq!(rejected(cluster.propose(ONE, first)), Rejection::NeedsVersion(V16));
-        let state = &cluster.state;
-        let group = Some("/a".into());
-        let decision = &state.history(StreamId(1))[0].decision;
-        let mut commands = decided(cluster, 1, &[stream]);
-        commands.push(state.decided_transfer(
-            cluster.stream(stream),
-            NodeId(2),
-            Trigger::Drain,
-            decision,
-            group,
-        ));
-        commands.push(state.place_command(stream, PlacementCause::Write));
+        let commands = decided(cluster, 1, &[stream]);
         assert!(commands.iter().all(|command| command.since() <= V15), "{commands:?}");
         cluster.batch(ONE, commands.clone());
         commands

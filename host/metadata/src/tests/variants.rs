@@ -15,16 +15,15 @@ fn state_at(version: u32) -> State {
 fn a_create_needs_only_the_version_of_its_inputs() {
     use InitialOwnership::*;
     let cases = [
-        (V20, CloseAfter::Default, Unplaced, V14),
-        (V20, CloseAfter::Default, Placed, V19),
-        (V20, CloseAfter::Default, Opened, V20),
-        (V19, CloseAfter::Seconds(1), Unplaced, V20),
-        (V20, CloseAfter::Never, Placed, V20),
-        (V19, CloseAfter::Never, Placed, V19),
+        (CloseAfter::Default, Unplaced, V14),
+        (CloseAfter::Default, Placed, V19),
+        (CloseAfter::Default, Opened, V20),
+        (CloseAfter::Seconds(1), Unplaced, V20),
+        (CloseAfter::Never, Placed, V20),
     ];
-    for (version, after, ownership, since) in cases {
+    for (after, ownership, since) in cases {
         let closing = CloseOptions { after, reason: None };
-        let command = state_at(version).create_command(create("/a"), closing, ownership);
+        let command = Command::create(create("/a"), closing, ownership);
         assert_eq!(command.since(), since, "{command:?}");
         assert_eq!(command.calls_policy(), ownership != Unplaced, "{command:?}");
         assert_eq!(command.as_create(), Some(&create("/a")));

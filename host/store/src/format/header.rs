@@ -13,9 +13,9 @@ const MAGIC: &[u8; 8] = b"HEADWATR";
 /// The format version of an object, which selects the body digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Version {
-    /// SHA-256.
+    /// SHA-256. For seals and data objects, and for WAL records that were written at cluster version 14.
     V1 = 1,
-    /// CRC-64/NVME, padded with zeros. Only for WAL records, from cluster version 15.
+    /// CRC-64/NVME, padded with zeros. Only for WAL records.
     V2 = 2,
 }
 
@@ -25,9 +25,9 @@ impl Version {
         if u16_at(header, 8) == Version::V2 as u16 { Version::V2 } else { Version::V1 }
     }
 
-    /// The newest version for the kind of object that has this header.
-    fn newest(header: &[u8]) -> Version {
-        if u16_at(header, 10) == Kind::Records as u16 { Version::V2 } else { Version::V1 }
+    /// The newest version for a stored kind, which may be unknown.
+    fn newest(kind: u16) -> Version {
+        if kind == Kind::Records as u16 { Version::V2 } else { Version::V1 }
     }
 
     pub(crate) fn digest(self, parts: &[Bytes]) -> [u8; 32] {
@@ -81,14 +81,11 @@ pub(crate) fn digest(parts: &[Bytes]) -> [u8; 32] {
 }
 
 impl Header {
+    /// Encodes the header in the newest version for its kind.
     pub(crate) fn encode(&self) -> [u8; LEN] {
-        self.encode_as(Version::V1)
-    }
-
-    pub(crate) fn encode_as(&self, version: Version) -> [u8; LEN] {
         let mut out = [0; LEN];
         out[0..8].copy_from_slice(MAGIC);
-        out[8..10].copy_from_slice(&(version as u16).to_le_bytes());
+        out[8..10].copy_from_slice(&(Version::newest(self.kind as u16) as u16).to_le_bytes());
         out[10..12].copy_from_slice(&(self.kind as u16).to_le_bytes());
         out[16..24].copy_from_slice(&self.session.node.0.to_le_bytes());
         out[24..32].copy_from_slice(&self.session.epoch.0.to_le_bytes());
@@ -133,7 +130,7 @@ impl Header {
 pub(crate) fn check_version(bytes: &[u8]) -> Result<(), UnsupportedVersion> {
     let Ok(header) = verify(bytes) else { return Ok(()) };
     let found = u16_at(header, 8);
-    let supported = Version::newest(header) as u16;
+    let supported = Version::newest(u16_at(header, 10)) as u16;
     if (1..=supported).contains(&found) { Ok(()) } else { Err(UnsupportedVersion { found, supported }) }
 }
 
@@ -178,9 +175,22 @@ pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
 
 /// Rewrites the header at the start of `object` as a valid header of the next format version.
 #[cfg(test)]
-pub(crate) fn with_next_version(mut object: Vec<u8>) -> Vec<u8> {
-    let next = Version::newest(&object) as u16 + 1;
-    object[8..10].copy_from_slice(&next.to_le_bytes());
+pub(crate) fn with_next_version(object: Vec<u8>) -> Vec<u8> {
+    let next = Version::newest(u16_at(&object, 10)) as u16 + 1;
+    with_version(object, next)
+}
+
+/// Rewrites a group of WAL records as cluster version 14 stored it.
+#[cfg(test)]
+pub(crate) fn in_version_1(mut group: Vec<u8>) -> Vec<u8> {
+    let digest = Sha256::digest(&group[LEN..]);
+    group[80..112].copy_from_slice(&digest);
+    with_version(group, 1)
+}
+
+#[cfg(test)]
+fn with_version(mut object: Vec<u8>, version: u16) -> Vec<u8> {
+    object[8..10].copy_from_slice(&version.to_le_bytes());
     object[12..16].fill(0);
     let crc = crc32c(&object[..LEN]);
     object[12..16].copy_from_slice(&crc.to_le_bytes());

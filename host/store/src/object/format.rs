@@ -26,7 +26,7 @@ pub struct Index {
     pub(crate) data: u64,
     /// CRC-32C of each block of runs and checkpoints.
     pub(crate) blocks: Vec<u32>,
-    /// The encoded times of the runs, which follow the other fields. Empty below cluster version 16.
+    /// The encoded times of the runs, which follow the other fields. An object from before cluster version 16 has none.
     #[serde(skip)]
     pub(crate) times: Bytes,
 }

@@ -108,7 +108,7 @@ impl Writer {
         self.pieces.push(Piece { stream, epoch, start, bytes, checkpoint, eof, written, times });
     }
 
-    /// Sets the times of the bytes that were added last. They must be empty below cluster version 16.
+    /// Sets the times of the bytes that were added last.
     pub fn set_times(&mut self, times: Times) {
         if let Some(piece) = self.pieces.last_mut() {
             piece.times = times;

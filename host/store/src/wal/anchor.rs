@@ -4,7 +4,6 @@
 //! starts with an empty group and always keeps its *anchor*, the last group below its trim point.
 
 use super::{folder, format};
-use crate::format::header::Version;
 use crate::request::create::Created;
 use crate::{Store, StoreError, layout};
 use headwater_node_metadata::{Session, WalFormat, WalSeq, WalServer};
@@ -18,7 +17,7 @@ impl Store {
             return Ok(());
         }
         let path = layout::wal(session, WalSeq(0));
-        let parts = format::encode_as(Version::V2, session, nonce, WalSeq(0), WalSeq(0), None, &[]);
+        let parts = format::encode(session, nonce, WalSeq(0), WalSeq(0), None, &[]);
         match self.create(&path, &parts).await {
             Ok(Created::Stored) => Ok(()),
             Ok(Created::Taken(_)) => Err(StoreError::Taken { folder: layout::wal_of(session).to_string() }),

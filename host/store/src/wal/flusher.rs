@@ -212,13 +212,12 @@ impl Flusher {
     fn write(&self, seq: WalSeq, before: Option<Arc<[Extent]>>, records: Arc<Vec<Record>>) -> Write {
         let shared = self.shared.clone();
         let durable = WalSeq(shared.durable.load(Ordering::Acquire));
-        let version = *shared.version.lock();
         let mode = if self.single_groups >= SEQUENTIAL_GROUPS { WaitMode::Spin } else { WaitMode::Park };
 
         Box::pin(async move {
             let session = shared.session;
             let nonce = shared.nonce;
-            let parts = format::encode_as(version, session, nonce, seq, durable, before.as_deref(), &records);
+            let parts = format::encode(session, nonce, seq, durable, before.as_deref(), &records);
             fail_point!("store.wal.before_put");
             // Planted bug: see tests/simulation/workloads/planted.rs.
             fail_point!("bug.ack_before_put", {

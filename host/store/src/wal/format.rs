@@ -66,22 +66,8 @@ pub(crate) fn extents(records: &[Record]) -> Vec<Extent> {
     extents
 }
 
-/// Encodes an object in the newest version.
-#[cfg(test)]
-pub(crate) fn encode(
-    session: Session,
-    nonce: u128,
-    seq: WalSeq,
-    durable: WalSeq,
-    before: Option<&[Extent]>,
-    records: &[Record],
-) -> Vec<Bytes> {
-    encode_as(Version::V2, session, nonce, seq, durable, before, records)
-}
-
 /// Encodes an object as a list of buffers. Every object below `durable` must already be durable.
-pub(crate) fn encode_as(
-    version: Version,
+pub(crate) fn encode(
     session: Session,
     nonce: u128,
     seq: WalSeq,
@@ -122,10 +108,10 @@ pub(crate) fn encode_as(
 
     let body = parts.iter().map(|part| part.len() as u64).sum();
     let count = records.len() as u32;
-    let digest = version.digest(&parts);
+    let digest = Version::V2.digest(&parts);
     let header =
         Header { kind: Kind::Records, session, nonce, seq: seq.0, durable: durable.0, count, body, digest };
-    parts[0] = Bytes::copy_from_slice(&header.encode_as(version));
+    parts[0] = Bytes::copy_from_slice(&header.encode());
     parts
 }
 

@@ -25,8 +25,9 @@ fn records() -> impl Strategy<Value = Vec<Record>> {
     proptest::collection::vec(record(), 0..6)
 }
 
-fn version() -> impl Strategy<Value = Version> {
-    prop_oneof![Just(Version::V1), Just(Version::V2)]
+/// An object in either format.
+fn stored(parts: &[Bytes], is_version_1: bool) -> Vec<u8> {
+    if is_version_1 { header::in_version_1(parts.concat()) } else { parts.concat() }
 }
 
 fn join(parts: &[Bytes]) -> Bytes {
@@ -35,17 +36,18 @@ fn join(parts: &[Bytes]) -> Bytes {
 
 proptest! {
     #[test]
-    fn round_trip(version in version(), before in proptest::option::of(records()), records in records(), seq: u64, durable: u64, nonce: u128) {
+    fn round_trip(is_version_1: bool, before in proptest::option::of(records()), records in records(), seq: u64, durable: u64, nonce: u128) {
         let before = before.map(|records| extents(&records));
-        let object = join(&encode_as(version, SESSION, nonce, WalSeq(seq), WalSeq(durable), before.as_deref(), &records));
+        let object = encode(SESSION, nonce, WalSeq(seq), WalSeq(durable), before.as_deref(), &records);
+        let object = Bytes::from(stored(&object, is_version_1));
         prop_assert_eq!(durable_before(SESSION, WalSeq(seq), &object), WalSeq(durable));
         let decoded = decode(SESSION, WalSeq(seq), &object);
         prop_assert_eq!(decoded, Ok(Decoded::Records { nonce, before, records }));
     }
 
     #[test]
-    fn corruption_never_yields_an_altered_record(version in version(), records in records(), bit: proptest::sample::Index) {
-        let mut object = encode_as(version, SESSION, 7, WalSeq(1), WalSeq(0), None, &records).concat();
+    fn corruption_never_yields_an_altered_record(is_version_1: bool, records in records(), bit: proptest::sample::Index) {
+        let mut object = stored(&encode(SESSION, 7, WalSeq(1), WalSeq(0), None, &records), is_version_1);
         let bit = bit.index(object.len() * 8);
         object[bit / 8] ^= 1 << (bit % 8);
         let damage = decode(SESSION, WalSeq(1), &object.into()).expect_err("altered");
@@ -54,8 +56,8 @@ proptest! {
     }
 
     #[test]
-    fn truncated_object_yields_a_prefix(version in version(), records in records(), cut: proptest::sample::Index) {
-        let object = join(&encode_as(version, SESSION, 7, WalSeq(1), WalSeq(0), None, &records));
+    fn truncated_object_yields_a_prefix(is_version_1: bool, records in records(), cut: proptest::sample::Index) {
+        let object = Bytes::from(stored(&encode(SESSION, 7, WalSeq(1), WalSeq(0), None, &records), is_version_1));
         let cut = object.slice(..cut.index(object.len()));
         let damage = decode(SESSION, WalSeq(1), &cut).expect_err("cut");
         prop_assert!(records.starts_with(&damage.salvaged));
@@ -65,8 +67,8 @@ proptest! {
     fn garbage_never_panics(mut garbage in proptest::collection::vec(any::<u8>(), 0..400), seal: bool) {
         let _ = decode(SESSION, WalSeq(1), &garbage.clone().into());
         // The header is valid.
-        let kind = if seal { Kind::Seal } else { Kind::Records };
-        let digest = header::digest(&[garbage.clone().into()]);
+        let (kind, version) = if seal { (Kind::Seal, Version::V1) } else { (Kind::Records, Version::V2) };
+        let digest = version.digest(&[garbage.clone().into()]);
         let body = garbage.len() as u64;
         let (seq, count) = (1, u32::MAX);
         let header = Header { kind, session: SESSION, nonce: 0, seq, durable: 0, count, body, digest };

@@ -8,14 +8,12 @@ use super::log::Log;
 use super::objects::ObjectLog;
 use super::queue::{Lanes, QueuedRecord};
 use super::{Extent, METADATA_STREAM, Record, Sink, WalError, WalSettings};
-use crate::format::header::Version;
 use crate::layout;
 use crate::memory::budget::Budget;
 use crate::{Pinned, Store};
 use bytes::Bytes;
 use headwater_node_env::task::spawn_critical;
 use headwater_node_env::{Clock, add};
-use headwater_node_metadata::version::V15;
 use headwater_node_metadata::{Position, Session, StreamEpoch, WalSeq};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -51,8 +49,6 @@ pub(super) type Responder = oneshot::Sender<Result<WalSeq, WalError>>;
 pub(super) struct Shared {
     pub log: Box<dyn Log>,
     pub clock: Arc<dyn Clock>,
-    /// The format of later groups.
-    pub version: Mutex<Version>,
     pub session: Session,
     pub nonce: u128,
     pub settings: WalSettings,
@@ -169,7 +165,6 @@ impl Wal {
         let shared = Arc::new(Shared {
             log,
             clock: store.env().clock.clone(),
-            version: Mutex::new(Version::V1),
             session,
             nonce,
             memory: Budget::new(settings.memory_bytes),
@@ -188,11 +183,6 @@ impl Wal {
 
         spawn_critical("wal-flusher", flusher::run(shared.clone()));
         Wal { _stop_on_drop: Arc::new(StopOnDrop { shared: shared.clone() }), shared }
-    }
-
-    /// Selects the format of later groups. Until this is called, it is that of cluster version 14.
-    pub fn set_cluster_version(&self, version: u32) {
-        *self.shared.version.lock() = if version >= V15 { Version::V2 } else { Version::V1 };
     }
 
     /// The session that owns the WAL.

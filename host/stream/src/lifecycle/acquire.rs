@@ -16,7 +16,6 @@ use bytes::Bytes;
 use futures_util::future::{OptionFuture, join, try_join_all};
 use headwater_node_env::{BoxFuture, count, fail_point, limit_disk_reads};
 use headwater_node_metadata::decision::PlacementCause;
-use headwater_node_metadata::version::V16;
 use headwater_node_metadata::{
     Checkpoint, Command, Outcome, Rejection, Renewal, Stream, StreamEpoch, StreamId, View,
 };
@@ -34,6 +33,9 @@ use tokio::sync::watch;
 /// Minimum interval between releases of streams that failed to load. During a store outage, every request
 /// would otherwise add two metadata log entries.
 const UNLOADABLE_RELEASE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A restore adopts records at this epoch without knowing the `Open`. Only one session can have written them.
+const FIRST_EPOCH: StreamEpoch = StreamEpoch(1);
 
 type Opening = watch::Receiver<Option<Result<(), StreamError>>>;
 
@@ -205,7 +207,7 @@ impl Inner {
                     fresh = true;
                 }
                 // A create may have opened it, whose outcome no other member has confirmed yet.
-                Step::Load(StreamEpoch(1)) if slot.is_none() && !fresh => {
+                Step::Load(FIRST_EPOCH) if slot.is_none() && !fresh => {
                     self.barrier().await?;
                     fresh = true;
                 }
@@ -315,7 +317,7 @@ impl Inner {
         let began = self.env.clock.monotonic();
         let close_reason = if stream.eof { view.close_reason(id) } else { None };
         let checkpoint = self.read_checkpoints(id, view.checkpoints(stream));
-        let archived = self.archive_open(stream, view.index(), is_first_open(&view, epoch));
+        let archived = self.archive_open(stream, view.index());
         drop(view);
         let (checkpoint, archived) = tokio::join!(checkpoint, archived);
 
@@ -356,7 +358,8 @@ impl Inner {
     }
 
     /// Waits until a restore would replay this session's records of a stream that it has opened by `index`.
-    async fn archive_open(&self, stream: &Stream, index: u64, is_first: bool) -> Result<(), NotArchived> {
+    async fn archive_open(&self, stream: &Stream, index: u64) -> Result<(), NotArchived> {
+        let is_first = stream.epoch == FIRST_EPOCH;
         if !is_first && self.stores.separate().is_some() {
             return self.log.make_restorable(index).await;
         }
@@ -374,7 +377,7 @@ impl Inner {
     async fn archive_ahead(&self, id: StreamId) -> Infallible {
         let offsets = {
             let view = self.log.view();
-            let stream = view.stream(id).filter(|it| is_first_open(&view, StreamEpoch(it.epoch.0 + 1)));
+            let stream = view.stream(id).filter(|stream| stream.epoch < FIRST_EPOCH);
             stream.map(|stream| stream.offsets)
         };
         if let Some(offsets) = offsets {
@@ -473,12 +476,6 @@ impl Inner {
             StreamError::unavailable("linearizable metadata read failed: the cluster has no quorum")
         })
     }
-}
-
-/// Whether a restore adopts records at this epoch without knowing the `Open`. Only one session can have written
-/// them.
-fn is_first_open(view: &View, epoch: StreamEpoch) -> bool {
-    epoch == StreamEpoch(1) && view.version() >= V16
 }
 
 pub(crate) fn propose_error(error: ProposeError) -> StreamError {

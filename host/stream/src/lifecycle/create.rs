@@ -11,8 +11,8 @@ use crate::write::append::APPEND_LIMIT;
 use crate::{Inner, seconds};
 use headwater_node_env::{count, fail_point};
 use headwater_node_metadata::{
-    Answer, CloseAfter, CreateStream, ForkOf, InitialOwnership, Outcome, Position, Rejection, Retention, Run,
-    StreamEpoch, StreamId,
+    Answer, CloseAfter, Command, CreateStream, ForkOf, InitialOwnership, Outcome, Position, Rejection,
+    Retention, Run, StreamEpoch, StreamId,
 };
 use headwater_node_protocol::media::same_type;
 use headwater_node_store::object::{self, Object, Writer};
@@ -119,7 +119,7 @@ impl Inner {
             None if is_placed => InitialOwnership::Placed,
             None => InitialOwnership::Unplaced,
         };
-        let command = self.log.view().create_command(new, closing, ownership);
+        let command = Command::create(new, closing, ownership);
 
         match self.propose(command).await? {
             Outcome::Applied(Answer::Stream(id)) => {

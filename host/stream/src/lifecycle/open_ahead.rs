@@ -5,7 +5,6 @@ use crate::lifecycle::acquire::Purpose;
 use crate::lifecycle::step::is_only_candidate;
 use crate::registry::OpenSlot;
 use headwater_node_metadata::decision::Trigger;
-use headwater_node_metadata::version::V20;
 use headwater_node_metadata::{Effective, Node, Ownership, StreamId, View};
 use std::sync::Arc;
 
@@ -48,10 +47,8 @@ impl Inner {
     /// Reserves a slot if the command that creates and places a stream may also open it here.
     pub(super) fn slot_for_create(&self) -> Option<OpenSlot> {
         let view = self.log.view();
-        let may_open = view.version() >= V20
-            && is_only_candidate(&view, self.me())
-            && !view.proposer_decides()
-            && !*self.stopping.borrow();
+        let may_open =
+            is_only_candidate(&view, self.me()) && !view.proposer_decides() && !*self.stopping.borrow();
         if may_open { self.registry.try_reserve(self.settings.max_open) } else { None }
     }
 

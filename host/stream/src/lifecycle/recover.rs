@@ -21,7 +21,6 @@ use crate::write::checkpoint::DecodeError;
 use batch::{Batch, CONCURRENT_BATCHES, PreparedBatch};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use headwater_node_env::{add, count, fail_point};
-use headwater_node_metadata::version::V17;
 use headwater_node_metadata::{
     CloseReasons, Command, Outcome, Recovered, Rejection, Retired, Session, StreamId, View, WalFormat,
 };
@@ -171,7 +170,7 @@ impl Inner {
     /// Makes the recovery start new offset lineages if the WAL was read from another server than it was written to.
     async fn record_server(&self, store: &Store, session: Session) -> Result<(), RecoverError> {
         let view = self.log.view();
-        let server = if view.version() >= V17 { store.wal_server().await? } else { None };
+        let server = store.wal_server().await?;
         let written = view.wal_server(session);
         if let Some(server) = server.filter(|server| Some(*server) != written) {
             tracing::warn!(

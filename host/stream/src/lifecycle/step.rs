@@ -1,7 +1,6 @@
 //! Decides from a metadata view what a node must do to serve a stream. Pure; `acquire` executes the steps.
 
 use headwater_node_metadata::decision::Trigger;
-use headwater_node_metadata::version::V16;
 use headwater_node_metadata::{
     Effective, Node, NodeId, Ownership, Position, Session, Stream, StreamEpoch, StreamId, View,
 };
@@ -115,8 +114,7 @@ pub(crate) fn replaceable_choice(view: &View, stream: &Stream, here: NodeId) -> 
 
 /// Whether placing a stream can only choose `here`, so that `Open` need not wait for the result.
 pub(crate) fn is_only_choice(view: &View, stream: &Stream, here: NodeId) -> bool {
-    view.version() >= V16
-        && stream.ownership == Ownership::Unplaced
+    stream.ownership == Ownership::Unplaced
         && stream.transfer.is_none()
         && !stream.deleted
         && !stream.damaged

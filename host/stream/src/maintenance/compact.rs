@@ -5,19 +5,19 @@
 //! however many streams it has. One command swaps in the new object, and garbage collection deletes the old ones.
 
 use super::Maintenance;
-use super::rewrite::{BatchCapacity, Contents};
+use super::rewrite::BatchCapacity;
 use crate::open::{OpenStream, Phase};
-use futures_util::stream::{self, StreamExt};
+use bytes::Bytes;
 use headwater_node_env::{add, count};
-use headwater_node_metadata::version::V15;
 use headwater_node_metadata::{Command, Piece, Run, StreamId};
-use headwater_node_store::object::{Object, ReadError, Times, Writer};
+use headwater_node_store::object::{Object, ReadError, Times, Writer, read_times};
 use std::sync::Arc;
 
-/// Concurrent uploads at cluster version 14, where each merge needs its own object.
-const CONCURRENCY: usize = 8;
 /// A batch ends once its streams had this many older runs to read. An erasure waits for the batch.
 const MAX_SWEPT_RUNS: usize = 100_000;
+
+/// The bytes of a run and their times.
+type Contents = (Bytes, Times);
 
 /// Two or more adjacent runs that become one.
 struct Merge {
@@ -57,11 +57,14 @@ impl Maintenance {
             if merges.is_empty() {
                 continue;
             }
-            let pieces: Vec<_> = merges.iter().flat_map(Merge::pieces).collect();
+
+            let read = self.read_runs(&merges).await;
             let maintenance = self.clone();
-            let read = self.read_batch(pieces).await;
-            let outputs = self.inner.env.blocking(move || maintenance.concatenate(&merges, read)).await;
-            stream::iter(outputs).for_each_concurrent(CONCURRENCY, |output| self.replace(output)).await;
+            if let Some(output) =
+                self.inner.env.blocking(move || maintenance.concatenate(&merges, read)).await
+            {
+                self.replace(output).await;
+            }
         }
     }
 
@@ -93,34 +96,39 @@ impl Maintenance {
         merges
     }
 
-    /// Builds the new objects. `read` has one result for each run of `merges`, in order.
-    fn concatenate(&self, merges: &[Merge], read: Vec<Result<Contents, ReadError>>) -> Vec<Output> {
-        let per_object = if self.inner.log.view().version() >= V15 { usize::MAX } else { 1 };
+    /// Returns one result for each run of `merges`, in order.
+    async fn read_runs(&self, merges: &[Merge]) -> Vec<Result<Contents, ReadError>> {
+        let bytes = self.read_bytes(merges.iter().flat_map(Merge::pieces).collect()).await;
+        let runs: Vec<Run> = merges.iter().flat_map(|merge| &merge.runs).copied().collect();
+        let times = read_times(&self.inner.stores.main, &runs).await;
+        bytes.into_iter().zip(times).map(|(bytes, times)| Ok((bytes?, times?))).collect()
+    }
+
+    /// Builds the new object from the merges whose runs could all be read.
+    fn concatenate(&self, merges: &[Merge], read: Vec<Result<Contents, ReadError>>) -> Option<Output> {
         let mut read = read.into_iter();
-        let outputs = merges.chunks(per_object).filter_map(|merges| {
-            let mut writer = Writer::new(0);
-            let mut replaced = Vec::new();
-            for merge @ Merge { stream, runs } in merges {
-                let Some((bytes, times)) = merge.join(read.by_ref().take(runs.len()).collect()) else {
-                    continue;
-                };
-                writer.set_written(runs.iter().map(|run| run.written).max().unwrap_or_default());
-                writer.add(stream.id, stream.epoch, runs[0].start, [bytes], None, false);
-                writer.set_times(times);
-                replaced.push(runs.len());
-            }
-            (!writer.is_empty()).then(|| Output { object: writer.finish(&self.inner.keys), replaced })
-        });
-        outputs.collect()
+        let mut writer = Writer::new(0);
+        let mut replaced = Vec::new();
+        for merge @ Merge { stream, runs } in merges {
+            let Some((bytes, times)) = merge.join(read.by_ref().take(runs.len()).collect()) else {
+                continue;
+            };
+            writer.set_written(runs.iter().map(|run| run.written).max().unwrap_or_default());
+            writer.add(stream.id, stream.epoch, runs[0].start, [bytes], None, false);
+            writer.set_times(times);
+            replaced.push(runs.len());
+        }
+
+        if writer.is_empty() {
+            None
+        } else {
+            Some(Output { object: writer.finish(&self.inner.keys), replaced })
+        }
     }
 
     async fn replace(&self, Output { object, replaced }: Output) {
         let runs: Vec<_> = object.runs.iter().filter_map(|it| Some((it.stream, it.epoch, it.run?))).collect();
-        let command = match runs[..] {
-            [(stream, epoch, run)] => Command::Replace { stream, epoch, run },
-            _ => Command::Merge { runs: runs.clone() },
-        };
-        if let Err(error) = self.install(vec![object], command).await {
+        if let Err(error) = self.install(vec![object], Command::Merge { runs: runs.clone() }).await {
             tracing::debug!(%error, "compaction failed; will retry");
         }
         let view = self.inner.log.view();

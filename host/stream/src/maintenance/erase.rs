@@ -11,7 +11,6 @@ use futures_util::future::{join, join_all};
 use headwater_node_env::BoxFuture;
 use headwater_node_metadata::erasure::{Checked, ErasureCommand, MAX_REMNANTS};
 use headwater_node_metadata::objects::ObjectRange;
-use headwater_node_metadata::version::V18;
 use headwater_node_metadata::{Command, ObjectKey, StreamId, View};
 use headwater_node_store::object::{Index, ReadError};
 use headwater_node_store::{CutError, cut_wal, is_wal_erased, layout};
@@ -65,20 +64,12 @@ pub struct Progress {
     pub copied_bytes: u64,
 }
 
-/// The bytes of runs and checkpoints in each object, from its index. An object whose bytes are all referenced
-/// need not be read again. Empty from cluster version 18, where the metadata tracks which objects to read.
-#[derive(Default)]
-pub struct ObjectSizes(BTreeMap<ObjectKey, u64>);
-
 /// Rewrites the objects that hold data which was deleted as of one view.
 ///
 /// It judges all objects by that view, so it ends however much is deleted meanwhile.
 pub struct Eraser<'a> {
     maintenance: &'a Maintenance,
     deleted: Arc<View>,
-    sizes: &'a mut ObjectSizes,
-    /// Objects that were read and found clean, below cluster version 18.
-    clean: BTreeSet<ObjectKey>,
     affected: BTreeSet<ObjectKey>,
     progress: Progress,
     report: &'a (dyn Fn(Progress) + Sync),
@@ -104,18 +95,9 @@ struct Page {
 
 impl Streams {
     /// Prepares to erase what is deleted in `view`.
-    pub async fn eraser<'a>(
-        &'a self,
-        view: Arc<View>,
-        sizes: &'a mut ObjectSizes,
-        report: &'a (dyn Fn(Progress) + Sync),
-    ) -> Eraser<'a> {
-        match view.version() >= V18 {
-            true => sizes.0.clear(),
-            false => sizes.0.retain(|object, _| view.refers_to(*object)),
-        }
-        let (clean, affected, progress) = Default::default();
-        Eraser { maintenance: &self.maintenance, deleted: view, sizes, clean, affected, progress, report }
+    pub fn eraser<'a>(&'a self, view: Arc<View>, report: &'a (dyn Fn(Progress) + Sync)) -> Eraser<'a> {
+        let (affected, progress) = Default::default();
+        Eraser { maintenance: &self.maintenance, deleted: view, affected, progress, report }
     }
 
     /// Deletes this session's copies of what was deleted before the call: in its WAL, and in objects that it
@@ -177,20 +159,12 @@ impl Eraser<'_> {
             self.progress.unchecked -= objects.len() as u64;
             let is_trimmed = |object: &mut ObjectKey| round.trimmed.contains_key(object);
             let erased: Vec<ObjectKey> = objects.extract_if(.., is_trimmed).collect();
-            objects.retain(|object| !self.is_known_clean(&view, *object));
             let mut checked = self.erase_page(&mut round, &objects, unread).await?;
             checked.again.extend(erased);
             checked.done = done;
-            self.record(&view, checked).await?;
+            self.record(checked).await?;
         }
         Ok(round)
-    }
-
-    fn is_known_clean(&self, view: &View, object: ObjectKey) -> bool {
-        // From cluster version 18, an unchecked object must be read for its remnants.
-        view.version() < V18
-            && (self.clean.contains(&object)
-                || self.sizes.0.get(&object) == Some(&view.references(object).bytes))
     }
 
     /// Reads the indexes of `objects`, and rewrites those that hold deleted data.
@@ -209,12 +183,8 @@ impl Eraser<'_> {
         let view = round.view.clone();
         let findings =
             self.maintenance.inner.env.blocking(move || Findings::of(&earlier, &view, sources)).await;
-        let Findings { mut affected, clean, checked } = findings;
+        let Findings { mut affected, checked } = findings;
 
-        if round.view.version() < V18 {
-            self.clean.extend(clean.iter().map(|(object, _)| *object));
-            self.sizes.0.extend(clean);
-        }
         for source in &affected {
             self.progress.found += u64::from(self.affected.insert(source.object));
         }
@@ -233,10 +203,7 @@ impl Eraser<'_> {
     }
 
     /// Tells the metadata what was checked. The last command has the ranges, so a crash loses no remnant.
-    async fn record(&self, view: &View, mut checked: Checked) -> Result<(), StreamError> {
-        if view.version() < V18 {
-            return Ok(());
-        }
+    async fn record(&self, mut checked: Checked) -> Result<(), StreamError> {
         let propose =
             |checked| self.maintenance.inner.propose(Command::Erasure(ErasureCommand::Check(checked)));
         while let Some(excess) = checked.remnants.len().checked_sub(MAX_REMNANTS).filter(|it| *it > 0) {
@@ -282,8 +249,6 @@ fn pages(view: &View) -> impl Iterator<Item = Page> + Send {
 struct Findings {
     /// The objects that this erasure must rewrite.
     affected: Vec<Source>,
-    /// The others, with their sizes.
-    clean: Vec<(ObjectKey, u64)>,
     checked: Checked,
 }
 
@@ -308,13 +273,13 @@ impl Findings {
     }
 
     fn add_clean(&mut self, view: &View, object: ObjectKey, index: &Index) {
-        let size = deleted::size(index);
-        self.clean.push((object, size));
         if deleted::holds_deleted_data(view, index) {
             // That was deleted during this erasure, and is left to the next.
             self.checked.again.push(object);
             return;
         }
+
+        let size = deleted::size(index);
         if size > view.object_bytes(object) {
             self.checked.sizes.push((object, size));
         }

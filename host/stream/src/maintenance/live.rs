@@ -3,7 +3,6 @@
 //! The metadata has no index from objects to streams, so this reads it from each object's own index.
 
 use super::deleted::BODY;
-use crate::age::stores_times;
 use headwater_node_metadata::{ObjectKey, Piece, Position, Run, Stream, StreamEpoch, StreamId, View};
 use headwater_node_store::object::{Entry, Index, Times};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +13,7 @@ pub(super) struct LivePiece {
     pub epoch: StreamEpoch,
     pub end: Position,
     pub piece: Piece,
-    /// Empty for a checkpoint, and below cluster version 16.
+    /// Empty for a checkpoint.
     pub times: Times,
 }
 
@@ -49,9 +48,7 @@ pub(super) fn live_pieces(view: &View, sources: &[Source]) -> Vec<LivePiece> {
     }
     let with_times = |source: &Source| {
         let mut live = found.remove(&source.object).unwrap_or_default();
-        if stores_times(view) {
-            add_times(&mut live, source.index.as_ref());
-        }
+        add_times(&mut live, source.index.as_ref());
         live
     };
     sources.iter().flat_map(with_times).collect()

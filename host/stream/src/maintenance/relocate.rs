@@ -2,8 +2,8 @@
 //!
 //! Streams share objects, so one long-lived stream would pin the trimmed or deleted bytes of the others.
 //! Relocation does not change contents, so any node may run it regardless of ownership; the leader does. It
-//! copies only a fraction of what it frees, so it terminates. From cluster version 17, it leaves out the deleted
-//! parts of a run, which also serves to cut the runs that are kept for forks.
+//! copies only a fraction of what it frees, so it terminates. It leaves out the deleted parts of a run, which
+//! also serves to cut the runs that are kept for forks.
 
 use super::Maintenance;
 use super::live::{LivePiece, Source, live_pieces};
@@ -13,7 +13,6 @@ use crate::Streams;
 use crate::api::StreamError;
 use futures_util::stream::{self, StreamExt};
 use headwater_node_env::add;
-use headwater_node_metadata::version::V17;
 use headwater_node_metadata::{Command, Moved, ObjectKey, Piece, Position, Run, StreamId, StreamRun, View};
 use headwater_node_store::object::{Index, ReadError, Writer, read_full_index, read_times};
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,9 +74,6 @@ impl Streams {
     /// of streams, beginning at `from`, and returns where to continue.
     pub async fn cut_sources(&self, from: StreamId, lost: &mut LostObjects) -> StreamId {
         let view = self.inner.log.view();
-        if view.version() < V17 {
-            return from;
-        }
         if view.next_trimmed_source(from).is_none() {
             return StreamId::default();
         }
@@ -258,7 +254,7 @@ pub(super) struct Copied {
 
 /// The parts of a run that can still be read, or one empty part.
 fn parts_to_copy(view: &View, id: StreamId, run: &Run) -> Vec<Range<Position>> {
-    let Some(stream) = view.stream(id).filter(|it| run.start < it.start && view.version() >= V17) else {
+    let Some(stream) = view.stream(id).filter(|stream| run.start < stream.start) else {
         return Vec::from([run.start..run.end]);
     };
     let parts =

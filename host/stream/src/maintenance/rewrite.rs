@@ -1,22 +1,18 @@
 //! The batch limits and I/O that compaction and relocation share.
 
 use super::Maintenance;
-use crate::age::stores_times;
 use crate::api::StreamError;
 use crate::write::commit::{MAX_RUNS, OBJECT_BYTES};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
-use headwater_node_metadata::{Command, Piece, Position, Run, StreamId};
+use headwater_node_metadata::{Command, Piece, StreamId};
 use headwater_node_store::MemoryBudget;
-use headwater_node_store::object::{self, Object, ReadError, Times};
+use headwater_node_store::object::{self, Object, ReadError};
 
 /// Maximum pieces that a batch reads, which bounds the time to apply its command.
 pub(crate) const MAX_INPUTS: usize = 20_000;
 /// Indexes that are read, or objects that are uploaded, at once.
 pub(crate) const CONCURRENCY: usize = 16;
-
-/// The bytes of a piece and their times, which are empty for a checkpoint and below cluster version 16.
-pub(crate) type Contents = (Bytes, Times);
 
 /// The remaining capacity of a batch. The last addition may exceed it.
 pub(crate) struct BatchCapacity {
@@ -48,14 +44,6 @@ impl BatchCapacity {
 }
 
 impl Maintenance {
-    /// Reads a batch with its times.
-    pub(super) async fn read_batch(&self, batch: Vec<(StreamId, Piece)>) -> Vec<Result<Contents, ReadError>> {
-        let pieces: Vec<Piece> = batch.iter().map(|(_, piece)| *piece).collect();
-        let results = self.read_bytes(batch).await;
-        let times = self.read_times(&pieces).await;
-        results.into_iter().zip(times).map(|(bytes, times)| Ok((bytes?, times?))).collect()
-    }
-
     /// Reads a batch and reports what is lost. The caller holds `rewrite_lock` until it has dropped the bytes.
     pub(super) async fn read_bytes(&self, batch: Vec<(StreamId, Piece)>) -> Vec<Result<Bytes, ReadError>> {
         let (ids, pieces): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
@@ -72,18 +60,6 @@ impl Maintenance {
             tracing::warn!(%error, "cannot tell whether unreadable data is still needed");
         }
         results
-    }
-
-    async fn read_times(&self, pieces: &[Piece]) -> Vec<Result<Times, ReadError>> {
-        let stores_times = stores_times(&self.inner.log.view());
-        let timed = |piece: &Piece| match piece {
-            Piece::Run(run) if stores_times => Some(*run),
-            _ => None,
-        };
-        let runs: Vec<Run> = pieces.iter().filter_map(timed).collect();
-        let mut read = object::read_times(&self.inner.stores.main, &runs).await.into_iter();
-        let next = |piece| timed(piece).and_then(|_| read.next()).unwrap_or(Ok(Times::new(Position(0))));
-        pieces.iter().map(next).collect()
     }
 
     /// Uploads objects and proposes the only command that may reference them. Between two commands, an

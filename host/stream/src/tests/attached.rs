@@ -18,7 +18,7 @@ struct Reader {
 impl Reader {
     /// Attaches to a stream with the appends `a` and `b`.
     async fn start(lease: Duration) -> Reader {
-        let cluster = Cluster::latest();
+        let cluster = Cluster::new();
         let env = cluster.env();
         let lease = Arc::new(Until(env.clone(), env.clock.monotonic() + lease));
         let settings = Settings { idle_close: IDLE_CLOSE, ..settings() };

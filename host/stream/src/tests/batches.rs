@@ -55,22 +55,21 @@ async fn cost(cluster: &Cluster, p: &Process, work: impl Future) -> (u64, usize)
 }
 
 #[tokio::test(start_paused = true)]
-async fn compaction_shares_its_reads_and_from_version_15_its_output() {
-    // From version 16, it also reads the times in each object's index.
-    for (cluster, gets, objects) in [(Cluster::latest(), 32, 1), (Cluster::new(), 16, 40)] {
-        let (p, ids) = start(&cluster, 40).await;
-        write(&p, &ids, 16).await;
-        assert!(ids.iter().map(|id| runs(&cluster, *id)[0].offset).is_sorted());
-        assert_eq!(cost(&cluster, &p, pause(PASS)).await, (gets, objects));
-        assert_eq!((p.streams.counters().compactions, p.streams.counters().compacted_runs), (40, 40 * 16));
-        assert_eq!(cluster.view().unlinked().count(), 16);
-        assert_contents(&p, &ids, 16).await;
-    }
+async fn compaction_shares_its_reads_and_its_output() {
+    let cluster = Cluster::new();
+    let (p, ids) = start(&cluster, 40).await;
+    write(&p, &ids, 16).await;
+    assert!(ids.iter().map(|id| runs(&cluster, *id)[0].offset).is_sorted());
+    // It reads one range of each object, and the times in its index.
+    assert_eq!(cost(&cluster, &p, pause(PASS)).await, (32, 1));
+    assert_eq!((p.streams.counters().compactions, p.streams.counters().compacted_runs), (40, 40 * 16));
+    assert_eq!(cluster.view().unlinked().count(), 16);
+    assert_contents(&p, &ids, 16).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn merged_runs_keep_their_own_timestamps() {
-    let cluster = Cluster::latest();
+    let cluster = Cluster::new();
     let (p, ids) = start(&cluster, 2).await;
     write(&p, &ids[..1], 16).await;
     pause(Duration::from_secs(10)).await;
@@ -84,7 +83,7 @@ async fn merged_runs_keep_their_own_timestamps() {
 
 #[tokio::test(start_paused = true)]
 async fn damaged_and_deleted_streams_do_not_fail_their_batch() {
-    let cluster = Cluster::latest();
+    let cluster = Cluster::new();
     let (p, ids) = start(&cluster, 4).await;
     write(&p, &ids, 16).await;
     let damaged = runs(&cluster, ids[0])[3];
@@ -101,7 +100,7 @@ async fn damaged_and_deleted_streams_do_not_fail_their_batch() {
 
 #[tokio::test(start_paused = true)]
 async fn relocation_reads_each_object_and_its_index_once() {
-    let cluster = Cluster::latest();
+    let cluster = Cluster::new();
     let (p, ids) = start(&cluster, 40).await;
     let bulk = p.new_stream("/bulk", "").await;
     p.put(bulk, &"x".repeat(1 << 20)).await;
@@ -114,7 +113,7 @@ async fn relocation_reads_each_object_and_its_index_once() {
 
 #[tokio::test(start_paused = true)]
 async fn commit_starts_at_a_third_of_the_memory() {
-    let cluster = Cluster::latest();
+    let cluster = Cluster::new();
     let p = cluster.start(1, 100, Settings { uncommitted_bytes: 6 << 20, ..settings() }, Crash::never());
     let id = p.new_stream("/a", "").await;
     for commits in [0, 1] {

@@ -53,7 +53,8 @@ pub(crate) fn settings() -> Settings {
 
 impl Cluster {
     pub(crate) fn new() -> Arc<Cluster> {
-        let state = State::new();
+        let mut state = State::new();
+        state.apply(1, &Entry::Upgrade(version::LATEST), &NativePlacement);
         let view = Mutex::new(Arc::new(state.view()));
         Arc::new(Cluster {
             world: World::new(1),
@@ -63,13 +64,6 @@ impl Cluster {
             objects: Arc::default(),
             memory: Mutex::default(),
         })
-    }
-
-    /// Like [`Cluster::new`], at the newest cluster version.
-    pub(crate) fn latest() -> Arc<Cluster> {
-        let cluster = Cluster::new();
-        cluster.apply(&Entry::Upgrade(version::LATEST));
-        cluster
     }
 
     fn apply(&self, entry: &Entry) -> Vec<Outcome> {

@@ -43,7 +43,7 @@ fn start(cluster: &Arc<Cluster>, node: u64) -> Process {
 
 impl Simulation {
     async fn new(seed: u64) -> Simulation {
-        let cluster = Cluster::latest();
+        let cluster = Cluster::new();
         let random = World::new(seed).env("test");
         let process = start(&cluster, 1);
         let content_type = if seed % 3 == 2 { TEXT } else { JSON };
@@ -257,7 +257,7 @@ fn selections_match_a_full_read() {
 
 #[tokio::test(start_paused = true)]
 async fn tail_is_limited_in_bytes() {
-    let cluster = Cluster::latest();
+    let cluster = Cluster::new();
     let p = cluster.start(1, 100, settings(), Crash::never());
     let id = p.new_stream("/s", "").await;
     let line = "x".repeat(MAX_BODY - 1) + "\n";

@@ -37,7 +37,7 @@ async fn assert_known(p: &Process, id: StreamId, producers: u64) {
 
 #[tokio::test(start_paused = true)]
 async fn a_commit_stores_only_the_new_producers_and_all_stay_known() {
-    let cluster = Cluster::latest();
+    let cluster = Cluster::new();
     let one = cluster.start(1, 100, settings(), Crash::never());
     let [id, bulk] = [one.new_stream("/a", "").await, one.new_stream("/bulk", "").await];
     one.put(bulk, &"x".repeat(1 << 20)).await;

@@ -5,6 +5,7 @@ use super::fake::*;
 use super::pause;
 use headwater_node_metadata::*;
 use headwater_node_store::layout;
+use headwater_node_store::object::{self, Writer};
 
 /// Appends `count` single bytes, 400 ms apart, and returns their times.
 async fn write(cluster: &Cluster, process: &Process, id: StreamId, count: u64) -> Vec<u64> {
@@ -34,7 +35,7 @@ fn first_run(cluster: &Cluster, id: StreamId) -> Run {
 
 #[tokio::test(start_paused = true)]
 async fn times_survive_commits_compaction_and_forks() {
-    let cluster = Cluster::latest();
+    let cluster = Cluster::new();
     let settings = Settings { commit_age: Duration::from_secs(2), ..settings() };
     let p = cluster.start(1, 100, settings, Crash::never());
     let id = p.new_stream("/s", "").await;
@@ -53,7 +54,7 @@ async fn times_survive_commits_compaction_and_forks() {
 
 #[tokio::test(start_paused = true)]
 async fn times_survive_recovery() {
-    let cluster = Cluster::latest();
+    let cluster = Cluster::new();
     let [owner, successor] = [1, 2].map(|node| cluster.start(node, 100, settings(), Crash::never()));
     let id = owner.new_stream("/s", "").await;
     let times = write(&cluster, &owner, id, 20).await;
@@ -66,7 +67,7 @@ async fn times_survive_recovery() {
 
 #[tokio::test(start_paused = true)]
 async fn times_survive_relocation() {
-    let cluster = Cluster::latest();
+    let cluster = Cluster::new();
     let p = cluster.start(1, 100, settings(), Crash::never());
     let id = p.new_stream("/s", "").await;
     let bulk = p.new_stream("/bulk", "").await;
@@ -81,15 +82,32 @@ async fn times_survive_relocation() {
 
 #[tokio::test(start_paused = true)]
 async fn a_run_without_readable_times_is_returned_whole() {
-    for (cluster, is_damaged) in [(Cluster::new(), false), (Cluster::latest(), true)] {
+    for is_damaged in [false, true] {
+        let cluster = Cluster::new();
         let p = cluster.start(1, 100, settings(), Crash::never());
         let id = p.new_stream("/s", "").await;
         let times = write(&cluster, &p, id, 20).await;
-        p.streams.release(id).await.unwrap();
         if is_damaged {
+            p.streams.release(id).await.unwrap();
             cluster.damage(layout::data(first_run(&cluster, id).object).as_ref()).await;
+        } else {
+            p.streams.inner.commit_all().await.unwrap();
+            drop_times(&cluster, &p, id).await;
+            p.streams.release(id).await.unwrap();
         }
         assert_eq!(p.streams.position_since(id, times[19]).await, Ok(Position(0)));
         assert_eq!(p.streams.position_since(id, times[19] + 5_000).await, Ok(Position(20)));
     }
+}
+
+/// Stores the only run of an open stream as it was stored before cluster version 16.
+async fn drop_times(cluster: &Cluster, process: &Process, stream: StreamId) {
+    let epoch = cluster.view().stream(stream).unwrap().epoch;
+    let mut writer = Writer::new(first_run(cluster, stream).written);
+    writer.add(stream, epoch, Position(0), [process.all(stream).await.into()], None, false);
+    let object = writer.finish(process.streams.keys());
+    object::put(&process.streams.inner.stores.main, &object).await.unwrap();
+
+    let run = object.runs[0].run.unwrap();
+    assert!(matches!(process.log.now(Command::Replace { stream, epoch, run }), Outcome::Applied(_)));
 }

@@ -44,7 +44,7 @@ async fn cut(cluster: &Cluster, p: &Process) -> u64 {
 
 #[tokio::test(start_paused = true)]
 async fn a_deleted_source_shrinks_with_its_forks() {
-    let cluster = Cluster::latest();
+    let cluster = Cluster::new();
     let p = start(&cluster);
     let source = p.new_stream("/source", TEXT).await;
     let short = fork(&p, "/short", "/source", 6).await;
@@ -62,7 +62,7 @@ async fn a_deleted_source_shrinks_with_its_forks() {
 
 #[tokio::test(start_paused = true)]
 async fn forks_of_deleted_forks_keep_their_part_of_each_source() {
-    let cluster = Cluster::latest();
+    let cluster = Cluster::new();
     let p = start(&cluster);
     let root = p.new_stream("/root", TEXT).await;
     let middle = fork(&p, "/middle", "/root", 6).await;
@@ -81,7 +81,7 @@ async fn forks_of_deleted_forks_keep_their_part_of_each_source() {
 
 #[tokio::test(start_paused = true)]
 async fn a_trimmed_source_is_cut_but_not_for_each_small_trim() {
-    let cluster = Cluster::latest();
+    let cluster = Cluster::new();
     let p = start(&cluster);
     let source = p.new_stream("/source", TEXT).await;
     let short = fork(&p, "/short", "/source", 2).await;
@@ -94,7 +94,7 @@ async fn a_trimmed_source_is_cut_but_not_for_each_small_trim() {
 
 #[tokio::test(start_paused = true)]
 async fn a_pass_is_bounded_and_skips_other_streams() {
-    let cluster = Cluster::latest();
+    let cluster = Cluster::new();
     let p = start(&cluster);
     let count = MAX_VISITS as u64;
     for n in 0..count {
@@ -112,7 +112,7 @@ async fn a_pass_is_bounded_and_skips_other_streams() {
 
 #[tokio::test(start_paused = true)]
 async fn a_damaged_run_stays_and_does_not_stop_the_others() {
-    let cluster = Cluster::latest();
+    let cluster = Cluster::new();
     let p = start(&cluster);
     let mut runs = Vec::new();
     for name in ["/damaged", "/intact"] {
@@ -125,14 +125,4 @@ async fn a_damaged_run_stays_and_does_not_stop_the_others() {
     p.streams.cut_sources(StreamId(0), &mut Default::default()).await;
     assert_eq!(usage(&cluster), 26 + 6);
     assert!(cluster.view().refers_to(runs[0].object));
-}
-
-#[tokio::test(start_paused = true)]
-async fn nothing_is_copied_at_a_cluster_version_that_cannot_cut() {
-    let cluster = Cluster::new();
-    let p = start(&cluster);
-    let source = p.new_stream("/source", TEXT).await;
-    fork(&p, "/fork", "/source", 6).await;
-    p.streams.delete(source, None).await.unwrap();
-    assert_eq!((cut(&cluster, &p).await, p.streams.counters().relocated), (26, 0));
 }

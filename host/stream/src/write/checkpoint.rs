@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const VERSION: u8 = 3;
-/// Record metadata that is followed by a close reason, from cluster version 20.
+/// Record metadata that is followed by a close reason.
 const WITH_REASON: u8 = 4;
 
 /// The epoch and sequence number of an idempotent producer.

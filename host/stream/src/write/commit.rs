@@ -5,14 +5,12 @@
 //! in flight. This module deletes only WAL objects below an applied trim point, never a data object whose
 //! commit has an unknown outcome.
 
-use crate::age::stores_times;
 use crate::api::StreamError;
 use crate::open::{Ended, OpenStream, UncommittedRun};
-use crate::write::layers::{Layers, NewLayer};
+use crate::write::layers::NewLayer;
 use crate::{Inner, Now, seconds};
 use futures_util::future::try_join_all;
 use headwater_node_env::{add, count, fail_point, invariant};
-use headwater_node_metadata::version::V18;
 use headwater_node_metadata::{
     Answer, CloseReasons, Command, Outcome, Ownership, Position, StreamEpoch, StreamId, StreamRun, WalSeq,
 };
@@ -145,13 +143,14 @@ impl Inner {
                 continue;
             };
 
-            let layers = || if view.version() >= V18 { stream.take_layers() } else { Layers::default() };
             #[allow(unused_mut, reason = "only the fail point changes it")]
-            let mut checkpoint = part.writers.as_ref().map(|writers| layers().next(writers));
+            let mut checkpoint = part.writers.as_ref().map(|writers| stream.take_layers().next(writers));
             // Planted bug: see tests/simulation/workloads/planted.rs.
             headwater_node_env::fail_point_blocking!("bug.drop_producers", {
                 if self.log.view().stream(stream.id).is_some_and(|it| it.transfer.is_some()) {
-                    checkpoint = Some(Layers::default().next(&crate::checkpoint::Writers::default()));
+                    checkpoint = Some(
+                        crate::write::layers::Layers::default().next(&crate::checkpoint::Writers::default()),
+                    );
                 }
             });
 
@@ -170,7 +169,6 @@ impl Inner {
         // The timestamp must not precede records that arrived after the round started.
         let now = self.env.clock.monotonic();
         let now_ms = started.wall_ms + now.saturating_sub(started.monotonic).as_millis() as u64;
-        let stores_times = stores_times(&self.log.view());
 
         let mut objects = Vec::new();
         let mut covered = Covered::new();
@@ -187,9 +185,7 @@ impl Inner {
                 let delay_ms = run.due.map_or(0, |due| now.saturating_sub(due).as_millis() as u64);
                 writer.set_written(seconds(now_ms.saturating_sub(delay_ms)));
                 writer.add(stream.id, stream.epoch, run.start, run.bytes, checkpoint, run.eof);
-                if stores_times {
-                    writer.set_times(run.times);
-                }
+                writer.set_times(run.times);
 
                 if writer.len() >= OBJECT_BYTES {
                     let full = std::mem::replace(&mut writer, Writer::new(0));

@@ -1,12 +1,9 @@
-//! The rate and the format of WAL writes.
+//! The rate of WAL writes.
 
 use crate::harness::{Cluster, Wal, sleep_ms, url};
 use crate::scenarios::scenario_on;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
-use headwater_node_metadata::WalSeq;
-use headwater_node_store::layout;
-use object_store::ObjectStoreExt;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -101,28 +98,6 @@ fn on_a_slow_disk_an_append_takes_one_flush_however_many_writers_wait() {
                 ensure!(cycle < FLUSH * 3 / 2, "{cycle:?} for each append of {writers} writers");
             }
         }
-        Ok(())
-    });
-}
-
-#[test]
-fn finalizing_switches_the_format_of_a_running_wal() {
-    scenario_on(Wal::Objects, async |cluster| {
-        cluster.fail_point(1, "raft.bootstrap.v14", "error");
-        cluster.bootstrap(1).await;
-        cluster.create(1, "/a").await;
-        cluster.append(1, "/a", "old").await;
-        cluster.parts(1).metadata.finalize_upgrade().await?;
-        cluster.append(1, "/a", "new").await;
-        for (seq, version) in [(0, 1), (1, 2)] {
-            let path = layout::wal(wal(cluster)?.session(), WalSeq(seq));
-            let object = cluster.objects.get(&path).await?.bytes().await?;
-            ensure!(object[8] == version, "{path} has version {}", object[8]);
-        }
-        cluster.kill(1);
-        cluster.restart(1).await?;
-        let content = cluster.try_read(1, "/a").await?;
-        ensure!(content == "oldnew", "{content}");
         Ok(())
     });
 }

@@ -8,7 +8,7 @@ pub(crate) fn collect(scrape: &mut Scrape, state: &AdminState) {
     let view = metadata.view();
     let now = env.clock.monotonic();
     let now_ms = env.now_ms();
-    let erasure_age = controller.erasures.age(&view, now_ms).map_or(0, |(age, _)| age.as_secs());
+    let (erasure_age, _) = controller.erasures.age(&view, now_ms);
     let collection_age = controller.collection.current(now).map_or(0, |(age, _)| age.as_secs());
     let snapshot_age = view.archive_snapshot_ms().map_or(0, |at_ms| now_ms.saturating_sub(at_ms) / 1_000);
 
@@ -22,8 +22,8 @@ pub(crate) fn collect(scrape: &mut Scrape, state: &AdminState) {
         ),
         (
             "headwater_erasure_age_seconds",
-            "Time since the last successful erasure began, or else the age of the oldest data. 0 below cluster version 18.",
-            erasure_age,
+            "Time since the last successful erasure began, or else the age of the oldest data.",
+            erasure_age.as_secs(),
         ),
         (
             "headwater_erasure_deadline_seconds",

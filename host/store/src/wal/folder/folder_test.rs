@@ -253,15 +253,19 @@ async fn undeleted_segments_are_not_backlog() {
 
 #[tokio::test]
 async fn a_segment_can_mix_format_versions() {
-    let Setup { store, wal, open, .. } = &setup().await;
+    let setup = setup().await;
+    let Setup { store, wal, open, .. } = &setup;
     append(wal, 0, 10).await;
-    wal.set_cluster_version(headwater_node_metadata::version::V15);
     append(wal, 1, 10).await;
     let segment = store.env().disk.read(&open.join(name(0))).expect("written");
-    assert_eq!([segment[8], segment[ALIGN as usize + 8]], [1, 2]);
+    assert_eq!([segment[8], segment[ALIGN as usize + 8]], [2, 2]);
     // The read has cached the block that this write replaces.
     append(wal, 2, 10).await;
-    assert_eq!(replayed(store, &sealed(store, 0).await).await, [0, 1, 2].map(|n| sound(n, 10)));
+    let log = sealed(store, 0).await;
+
+    let first = crate::wal::format::encode(N1, 7, WalSeq(0), WalSeq(0), None, &[record(0, 10)]);
+    setup.overwrite(&name(0), 0, &crate::format::header::in_version_1(first.concat()));
+    assert_eq!(replayed(store, &log).await, [0, 1, 2].map(|n| sound(n, 10)));
 }
 
 /// The disk fills while the next segment is created. Recycling a trimmed segment unblocks the WAL.

@@ -1,7 +1,6 @@
 //! Collects the uncommitted records of a WAL by stream and detects gaps. Pure.
 
 use super::RecoverError;
-use crate::age::stores_times;
 use crate::seconds;
 use crate::write::checkpoint::{DecodeError, RecordMeta};
 use bytes::Bytes;
@@ -21,7 +20,7 @@ pub(super) struct ReplayedStream {
     start: Position,
     next: Position,
     /// Each with the second to store for it, if any.
-    bytes: Vec<(Bytes, Option<u32>)>,
+    bytes: Vec<(Bytes, u32)>,
     pub metas: Vec<RecordMeta>,
     was_eof: bool,
     pub eof: bool,
@@ -43,7 +42,7 @@ impl ReplayedStream {
                 runs.push((from, Vec::new(), Times::new(from)));
             }
             if let Some((_, run, times)) = runs.last_mut() {
-                if let Some(second) = second {
+                if !bytes.is_empty() {
                     times.push(from, second);
                 }
                 run.push(bytes);
@@ -117,7 +116,6 @@ impl<'a> Replay<'a> {
 
     /// Applies a record, unless it is already committed or follows a gap.
     fn take(&mut self, record: &Record) -> Result<(), RecoverError> {
-        let has_time = stores_times(self.view) && !record.bytes.is_empty();
         let Some(found) = self.found(record.stream, record.epoch) else {
             self.unknown += u64::from(!self.view.ever_opened(record.stream, record.epoch));
             return Ok(());
@@ -135,7 +133,7 @@ impl<'a> Replay<'a> {
             }
             Ok((meta, close_reason)) if record.start == found.next => {
                 found.next = record.end();
-                found.bytes.push((record.bytes.clone(), has_time.then(|| seconds(meta.time_ms))));
+                found.bytes.push((record.bytes.clone(), seconds(meta.time_ms)));
                 found.eof |= record.eof;
                 found.close_reason = close_reason;
                 found.metas.push(meta);
