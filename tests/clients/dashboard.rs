@@ -76,6 +76,21 @@ fn a_change_does_not_undo_that_of_a_colleague() {
 }
 
 #[test]
+fn a_dialog_shows_a_changed_plan_before_it_runs_it() {
+    run_script("plans", 3);
+}
+
+#[test]
+fn a_configuration_that_was_rolled_back_becomes_a_draft() {
+    run_script("rolled-back", 1);
+}
+
+#[test]
+fn the_activation_dialog_follows_the_nodes_and_counts_the_streams_that_move() {
+    run_script("activation", 2);
+}
+
+#[test]
 fn the_editor_keeps_its_place_and_its_draft() {
     run_script("editor", 2);
 }

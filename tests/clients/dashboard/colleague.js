@@ -13,6 +13,8 @@ await inBrowser(async (page) => {
   async function isRefused(verb) {
     await button(dialog, verb).click()
     await sees(dialog.getByRole("alert"), CHANGED)
+    await sees(dialog.getByRole("alert"), "nothing was changed")
+    assert.equal(await dialog.getByText("Rehearsal passed").count(), 0)
     assert.equal((await activeSettings()).config, theirs)
     await button(dialog, "Cancel").click()
   }
@@ -42,8 +44,9 @@ await inBrowser(async (page) => {
   await fitsPhone(page)
   await editor.fill(`# mine\n${theirs}`)
   await button(page, "Activate…").click()
-  await sees(dialog, "Rehearsal passed")
   await sees(dialog.getByRole("alert"), CHANGED)
+  await dialog.getByText("Rehearsing…").waitFor({ state: "detached" })
+  assert.equal(await dialog.getByText("Rehearsal passed").count(), 0)
   assert.ok(await button(dialog, "Activate").isDisabled())
   await button(dialog, "Cancel").click()
 

@@ -7,7 +7,8 @@ export const ban = (prefix) => `[[route]]\nprefix = "${prefix}"\noperations = ["
 export const activeSettings = async () => (await admin("policies")).settings
 
 /** Activates rules past the page, as a colleague would. */
-export const deploy = (config, settings) => admin("policies/activate", { digest: "rules", config, ...settings })
+export const deploy = (config, settings) =>
+  admin("policies/activate", { digest: "rules", config, check: false, ...settings })
 
 /** Adds `rules` and some streams to the cluster, and returns the address of the policy's page. */
 export async function addRules() {

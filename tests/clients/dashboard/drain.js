@@ -6,7 +6,11 @@ await inBrowser(async (page) => {
   const dialog = page.getByRole("dialog")
   await admin("nodes/2", { labels: { land: "de" } })
   await admin("shipped-policies/rules", {})
-  await admin("policies/activate", { digest: "rules", config: '[[place]]\nprefix = "/de/"\nrequire.land = "de"' })
+  await admin("policies/activate", {
+    digest: "rules",
+    config: '[[place]]\nprefix = "/de/"\nrequire.land = "de"',
+    check: false,
+  })
   await place([...numbered("/de/", 3), ...numbered("/free/", 2)])
   await page.goto(adminUrl)
 

@@ -35,6 +35,22 @@ await inBrowser(async (page, { newPage }) => {
   await sees(preview, "An example from your prefixes")
   const example = await editor.inputValue()
 
+  step("the first valid preview")
+  for (const width of [1280, 800]) {
+    await page.setViewportSize({ width, height: 900 })
+    await editor.fill("[[place]")
+    await page.reload()
+    await badge("Invalid")
+    await page.getByRole("list", { name: "Present placement" }).getByRole("listitem").first().waitFor()
+    const top = () => editor.evaluate((field) => field.getBoundingClientRect().top + globalThis.scrollY)
+    const before = await top()
+    await editor.fill(DRAFT)
+    await badge("Valid")
+    assert.equal(await top(), before)
+  }
+  await page.setViewportSize({ width: 1280, height: 900 })
+  await button(page, "Discard draft").click()
+
   step("typing into the example")
   await staysInPlace()
   await shows(example)

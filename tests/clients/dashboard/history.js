@@ -102,6 +102,9 @@ await inBrowser(
     await jump("offset", "Offset", offset)
     await sees(messages, "The data at that offset is trimmed")
     await shows(100, 200)
+    await press("Load later")
+    await shows(100, 300)
+    await sees(messages, "The data at that offset is trimmed")
     await button(messages, "Newest").click()
     await shows(1000, 1100)
   },

@@ -34,6 +34,18 @@ await inBrowser(async (page) => {
   await button(dialog, "Activate anyway").waitFor()
   await button(dialog, "Cancel").click()
 
+  step("without a rehearsal, any rule may be lifted")
+  await page.route("**/rehearse", (route) => route.fulfill({ status: 503, json: { detail: "too busy" } }))
+  await editor.fill(KEPT)
+  await button(page, "Activate…").click()
+  await sees(dialog, "It may lift rules that are not listed here")
+  assert.ok(await button(dialog, "Activate").isDisabled())
+  assert.equal(await button(dialog, "Activate anyway").count(), 0)
+  await consent.check()
+  await button(dialog, "Activate anyway").waitFor()
+  await button(dialog, "Cancel").click()
+  await page.unroute("**/rehearse")
+
   step("a newly permitted node")
   await liftsOnlyWithConsent(KEPT + ban("/audit/"), /Lifts a rule: It permits node 2 for \/eu\//)
 

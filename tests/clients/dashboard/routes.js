@@ -26,7 +26,7 @@ action = "forward"
 await inBrowser(async (page) => {
   await place(["/billing/a", "/orders/a"]);
   await admin("shipped-policies/rules", {});
-  await admin("policies/activate", { digest: "rules", config: RULES });
+  await admin("policies/activate", { digest: "rules", config: RULES, check: false });
   assert.equal((await fetch(`${clientUrl}/billing/%3Ci%3E`)).status, 403);
   await page.goto(adminUrl);
   await open(page, "Policies");

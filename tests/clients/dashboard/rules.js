@@ -78,6 +78,7 @@ await inBrowser(async (page) => {
   await admin("policies/activate", {
     digest: "rules",
     config: '[[place]]\nprefix = "/globex/"\nrequire = { disk = "nvme" }',
+    check: false,
   })
   await page.goto(`${adminUrl}/#/streams?name=/globex/00`)
   await button(page, "Transfer…").click()

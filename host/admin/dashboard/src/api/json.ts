@@ -5,7 +5,8 @@
 /** The keys that have the type `NodeId` in types.ts. None matches within a string, where quotes are escaped. */
 const KEY = `"(?:id|node|nodes|missing_nodes|leader|voters|owner|owners|last_owner|from|to|source|target|drain)":`
 const RECEIVED = new RegExp(String.raw`${KEY}\s*(?:\d+|\[[\d,\s]*\])`, "g")
-const SENT = new RegExp(String.raw`(${KEY})"(\d+)"`, "g")
+/** Matches labels only to skip them, because they may have such keys too. */
+const SENT = new RegExp(String.raw`"labels":\{(?:"(?:[^"\\]|\\.)*"|[:,])*\}|(${KEY})"(\d+)"`, "g")
 
 const fitsNumber = (digits: string) => Number.isSafeInteger(Number(digits))
 
@@ -15,6 +16,7 @@ export function parse(text: string): unknown {
 }
 
 export function stringify(body: object): string {
-  const unquote = (member: string, key: string, digits: string) => (fitsNumber(digits) ? member : key + digits)
+  const unquote = (member: string, key?: string, digits = "") =>
+    key === undefined || fitsNumber(digits) ? member : key + digits
   return JSON.stringify(body).replace(SENT, unquote)
 }

@@ -9,24 +9,33 @@ interface RehearsalRequest {
   drain?: NodeId
 }
 
-interface Result {
+export interface RehearsalResult {
   rehearsal?: Rehearsal
   error?: Error
 }
 
-/** Rehearses a policy on the whole sample, and again whenever an argument changes. The last result stays until then. */
-export function useRehearsal(digest: string, body: RehearsalRequest): Result & { isCurrent: boolean } {
-  const [result, setResult] = useState<Result & { input?: string }>({})
+/** Rehearses a policy on the whole sample. */
+export function rehearse(digest: string, body: RehearsalRequest, signal?: AbortSignal): Promise<RehearsalResult> {
+  return request<Rehearsal>("POST", `policies/${digest}/rehearse`, body, signal).then(
+    (rehearsal) => ({ rehearsal }),
+    (error: unknown) => ({ error: toApiError(error) }),
+  )
+}
+
+/** Rehearses again whenever an argument changes. The last result stays until then, unless `attempt` has changed. */
+export function useRehearsal(
+  digest: string,
+  body: RehearsalRequest,
+  attempt: number,
+): RehearsalResult & { isCurrent: boolean } {
+  const [result, setResult] = useState<RehearsalResult & { input?: string; attempt?: number }>({})
   const input = JSON.stringify([digest, body])
   useEffect(() => {
     const controller = new AbortController()
-    request<Rehearsal>("POST", `policies/${digest}/rehearse`, body, controller.signal).then(
-      (rehearsal) => setResult({ input, rehearsal }),
-      (error: unknown) => {
-        if (!controller.signal.aborted) setResult({ input, error: toApiError(error) })
-      },
-    )
+    void rehearse(digest, body, controller.signal).then((outcome) => {
+      if (!controller.signal.aborted) setResult({ ...outcome, input, attempt })
+    })
     return () => controller.abort()
-  }, [input])
-  return { ...result, isCurrent: result.input === input }
+  }, [input, attempt])
+  return result.attempt === attempt ? { ...result, isCurrent: result.input === input } : { isCurrent: false }
 }

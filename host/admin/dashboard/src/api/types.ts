@@ -104,6 +104,7 @@ export interface Move {
 }
 
 export interface RebalancePlan {
+  id: string
   planned: number
   moves: Move[]
   blocked: number
@@ -234,14 +235,22 @@ export interface AuditEntry {
   at_ms: number
   change: string
   faults: number | null
+  digest: string
   name: string
   why: string | null
   config_digest: string | null
+  config_kept: boolean
 }
 
 export interface PolicyList {
   active: string
-  settings: { version: number; config: string; on_failure: FailureMode; probation_until_ms: number | null }
+  settings: {
+    version: number
+    config: string
+    on_failure: FailureMode
+    enforced: boolean
+    probation_until_ms: number | null
+  }
   previous: string | null
   previous_config: string | null
   previous_on_failure: FailureMode | null
@@ -320,11 +329,21 @@ export interface DecisionChanges {
   details: string[]
 }
 
+export interface Evacuation {
+  moving: number
+  staying: number
+  is_estimate: boolean
+  is_automatic: boolean
+}
+
 export interface Rehearsal {
   passed: boolean
   summary: string
-  active_version: number | null
-  on_failure: FailureMode | null
+  remaining: number
+  active_version: number
+  active_nodes: { node: NodeId; slots: number; labels: Record<string, string> }[]
+  on_failure: FailureMode
+  evacuation: Evacuation | null
   lifted: string[]
   regressions: { kind: string; examples: { input: string; reason: string }[] }[]
   lockouts: string[]

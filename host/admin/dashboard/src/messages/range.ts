@@ -26,7 +26,7 @@ export interface Range {
   hasLater: boolean
   /** Whether the stream is closed and ends at `next`. */
   isClosed: boolean
-  /** Whether the requested offset was trimmed. */
+  /** Whether the range begins later than requested, because of a trim. */
   skipped: boolean
 }
 
@@ -98,10 +98,17 @@ export async function loadLater(stream: string, range: Range, signal: AbortSigna
 
 function extend(range: Range, added: Range): Range {
   const kept = range.messages
-  if (kept.length === 0) return added
+  if (kept.length === 0) return { ...added, skipped: range.skipped }
   const messages = added.messages.length > 0 ? [...kept, ...added.messages].slice(-MAX_LOADED) : kept
   const start = messages[0]?.offset ?? range.start
-  return { ...added, messages, start, hasEarlier: range.hasEarlier || start !== kept[0]?.offset }
+  const keepsStart = start === kept[0]?.offset
+  return {
+    ...added,
+    messages,
+    start,
+    hasEarlier: range.hasEarlier || !keepsStart,
+    skipped: range.skipped && keepsStart,
+  }
 }
 
 /** The end of a line that is cut is unknown. */

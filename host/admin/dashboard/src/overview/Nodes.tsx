@@ -8,11 +8,11 @@ import { ask } from "../ui/dialog"
 import { Badge } from "../ui/status"
 import { Table } from "../ui/Table"
 import { Message, Text } from "../ui/Text"
-import { DrainDialog } from "./DrainDialog"
+import { DrainDialog, UndrainDialog } from "./DrainDialog"
 import { nodeStatus } from "./nodeStatus"
 
 export function Nodes({ nodes }: { nodes: Resource<Node[]> }) {
-  const accepting = nodes.data?.filter((node) => node.state === "registered" && node.slots > 0 && !node.set_aside) ?? []
+  const all = nodes.data ?? []
   return (
     <Card title="Nodes" source={nodes}>
       <Table
@@ -29,25 +29,20 @@ export function Nodes({ nodes }: { nodes: Resource<Node[]> }) {
           ["Actions", "controls"],
         ]}
       >
-        {nodes.data?.map((node) => (
-          <Row key={node.id} node={node} isLast={accepting.length === 1 && accepting[0] === node} />
+        {all.map((node) => (
+          <Row key={node.id} node={node} nodes={all} />
         ))}
       </Table>
     </Card>
   )
 }
 
-interface Props {
-  node: Node
-  /** No other node accepts streams. */
-  isLast: boolean
-}
-
-function Row({ node, isLast }: Props) {
+function Row({ node, nodes }: { node: Node; nodes: Node[] }) {
   const session = useSession()
   const { label, tone, isUp } = nodeStatus(node, session)
   const load = isUp ? node.load : null
   const verb = node.draining ? "Undrain" : "Drain"
+  const dialog = node.draining ? <UndrainDialog node={node} /> : <DrainDialog node={node} nodes={nodes} />
   return (
     <tr>
       <th scope="row">
@@ -88,7 +83,7 @@ function Row({ node, isLast }: Props) {
       <td class="number wide">{load ? bytes(load.memory) : "–"}</td>
       <td class="controls">
         {node.state !== "removed" && (
-          <Action label={`${verb} node ${node.id}`} onClick={() => ask(<DrainDialog node={node} isLast={isLast} />)}>
+          <Action label={`${verb} node ${node.id}`} onClick={() => ask(dialog)}>
             {verb}…
           </Action>
         )}

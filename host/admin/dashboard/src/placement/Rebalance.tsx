@@ -1,11 +1,12 @@
-import { useEffect, useRef, useState } from "preact/hooks"
-import { change, request } from "../api/client"
+import { useRef } from "preact/hooks"
+import { change, request, toApiError } from "../api/client"
 import { FAST, usePoll } from "../api/poll"
 import type { RebalancePlan, RebalanceProgress } from "../api/types"
 import { count, plural, sum } from "../lib/format"
 import { Store, useStore } from "../lib/store"
-import { Action, useTask } from "../ui/action"
+import { Action } from "../ui/action"
 import { ask, Confirm } from "../ui/dialog"
+import { usePlan } from "../ui/plan"
 import { Empty, Failure, Notice } from "../ui/status"
 import { Message } from "../ui/Text"
 import { Moves } from "./Moves"
@@ -31,18 +32,22 @@ export function RebalanceButton({ primary }: { primary?: boolean }) {
 }
 
 function RebalanceDialog() {
-  const [plan, setPlan] = useState<RebalancePlan>()
-  const dryRun = useTask()
-  useEffect(() => dryRun.run(() => request<RebalancePlan>("POST", "rebalance", { dry_run: true }).then(setPlan)), [])
+  const dryRun = () => request<RebalancePlan>("POST", "rebalance", { dry_run: true })
+  const { plan, error, verify } = usePlan(dryRun, ({ id }) => id)
   const confirm = async () => {
-    const { planned } = await change<RebalancePlan>("POST", "rebalance", { dry_run: false })
-    started.set(started.value + 1)
-    return `Moving ${plural(planned, "stream")}.`
+    try {
+      const { planned } = await change<RebalancePlan>("POST", "rebalance", { plan: plan?.id })
+      started.set(started.value + 1)
+      return `Moving ${plural(planned, "stream")}.`
+    } catch (refusal) {
+      if (toApiError(refusal).status === 409) await verify()
+      throw refusal
+    }
   }
   return (
     <Confirm title="Rebalance the cluster?" verb="Move streams" disabled={!plan?.planned} onConfirm={confirm}>
-      <Failure error={dryRun.error} />
-      {!plan && !dryRun.error && <Empty>Planning…</Empty>}
+      <Failure error={error} />
+      {!plan && !error && <Empty>Planning…</Empty>}
       {plan?.planned === 0 && <p>Nothing to move under the active policy.</p>}
       {plan && plan.planned > 0 && (
         <>

@@ -3,7 +3,8 @@ import type { PolicyList, Preview } from "../api/types"
 import { Action } from "../ui/action"
 import { ask, Confirm } from "../ui/dialog"
 import { ActivateDialog } from "./ActivateDialog"
-import { nameOf, NATIVE, type Entry } from "./catalog"
+import { NATIVE, type Entry } from "./catalog"
+import { ShadowDialog } from "./ShadowDialog"
 
 interface Props {
   list: PolicyList
@@ -41,22 +42,6 @@ export function Actions({ list, entry, config, replaces, isActive, isValid, prev
         Activate…
       </Action>
     </div>
-  )
-}
-
-function ShadowDialog({ list, entry: { name, digest }, config }: { list: PolicyList; entry: Entry; config: string }) {
-  const confirm = async () => {
-    await change("POST", "policies/shadow", { digest, config })
-    return `Shadowing ${name}.`
-  }
-  return (
-    <Confirm title={`Shadow ${name}?`} verb="Start shadowing" onConfirm={confirm}>
-      <p>
-        Every node runs it on live decisions and reports where it disagrees with the active policy. Its results are not
-        applied.
-      </p>
-      {list.shadow !== null && <p>This ends the shadowing of {nameOf(list, list.shadow)}.</p>}
-    </Confirm>
   )
 }
 

@@ -1,5 +1,5 @@
 import { useState } from "preact/hooks"
-import { change } from "../api/client"
+import { change, toApiError } from "../api/client"
 import { useRehearsal } from "../api/rehearsal"
 import type { Activation, FailureMode, PolicyList, Preview } from "../api/types"
 import { count, plural } from "../lib/format"
@@ -32,24 +32,39 @@ export function ActivateDialog({ list, digest, config, replaces, preview }: Prop
   const [limit, setLimit] = useState(String((inheritsSettings(list, name) ? active?.rollback_after : null) ?? ""))
   const [probation, setProbation] = useState("")
   const [allowLooser, setAllowLooser] = useState(false)
+  const [refusals, setRefusals] = useState(0)
 
   const settings = { config, on_failure: chosenMode, allow_looser: allowLooser }
-  const { rehearsal, error, isCurrent } = useRehearsal(digest, settings)
+  const { rehearsal, error, isCurrent } = useRehearsal(digest, settings, refusals)
   const mode = chosenMode ?? rehearsal?.on_failure
   const isOutdated = (rehearsal?.active_version ?? list.settings.version) !== replaces
-  const needsConsent = !isNative && (allowLooser || (rehearsal !== undefined && liftsRule(rehearsal)))
-  const isBlocked = !isNative && (!isCurrent || (needsConsent && !allowLooser))
-  const isForced = !isNative && !isBlocked && !rehearsal?.passed
 
+  // A forced activation is not rehearsed again, and a rehearsal that fails may stop before it meets a lifted rule.
+  const isIncomplete = error !== undefined || (rehearsal !== undefined && rehearsal.remaining > 0)
+  const mayLiftUnseen = list.settings.enforced && isIncomplete
+  const lifts = rehearsal !== undefined && liftsRule(rehearsal)
+  const needsConsent = !isNative && !isOutdated && (allowLooser || lifts || mayLiftUnseen)
+  const isBlocked = !isNative && (!isCurrent || (needsConsent && !allowLooser))
+  const isForced = !isNative && !isBlocked && !isOutdated && !rehearsal?.passed
+
+  const startOver = (refusal: unknown) => {
+    // The verdict and the consent were about a cluster that may have changed.
+    if (toApiError(refusal).status === 409) {
+      setRefusals(refusals + 1)
+      setAllowLooser(false)
+    }
+    throw refusal
+  }
   const confirm = async () => {
     const activation = await change<Activation>("POST", "policies/activate", {
       ...settings,
       digest,
       replaces,
+      replaces_nodes: isNative ? undefined : rehearsal?.active_nodes,
       rollback_after: chosenMode === "fallback" ? Number(limit) : undefined,
       check: !isNative && !isForced,
       probation: probation || undefined,
-    })
+    }).catch(startOver)
     if (isNative) reportLifted(activation)
     return `The active policy is now ${name}.`
   }
@@ -67,15 +82,20 @@ export function ActivateDialog({ list, digest, config, replaces, preview }: Prop
           first.
         </Notice>
       )}
-      {rehearsal ? (
+      {rehearsal && !isOutdated && (
         <div class={isCurrent ? "stack" : "stack outdated"}>
-          <Verdict rehearsal={rehearsal} />
+          <Verdict rehearsal={rehearsal} title={refusals > 0 ? "The repeated rehearsal" : undefined} />
           <OutageWarnings outages={rehearsal.outages} />
         </div>
-      ) : (
-        !error && <Notice tone="info">Rehearsing…</Notice>
       )}
+      {!rehearsal && !error && <Notice tone="info">Rehearsing…</Notice>}
       <Failure error={error} />
+      {needsConsent && mayLiftUnseen && (
+        <Notice tone="warning">
+          <strong>It may lift rules that are not listed here</strong>, because the rehearsal has not finished. Check the
+          difference below.
+        </Notice>
+      )}
       {needsConsent && (
         <label class="row strong">
           <input type="checkbox" checked={allowLooser} onChange={() => setAllowLooser(!allowLooser)} />
@@ -84,7 +104,7 @@ export function ActivateDialog({ list, digest, config, replaces, preview }: Prop
       )}
       <p>
         It replaces <strong>{nameOf(list, list.active)}</strong> on all nodes and decides for new streams and requests
-        at once. An open stream stays on its node, even a forbidden one, until a rebalance moves it or it is released.
+        at once. An open stream on a node that it permits stays there until a rebalance.
       </p>
       <ConfigDiff active={list.settings.config} next={config} />
       {preview && (

@@ -31,7 +31,7 @@ export function Comparison({ nodes, preview: { data, error, isCurrent }, title, 
             groups={groups}
             top={top}
           />
-          {data && <Figures figures={data.before} />}
+          <Figures figures={data?.before} />
         </figure>
         <Icon name="arrow" />
         <figure class="result">

@@ -4,6 +4,7 @@ import { nodeList, plural, time } from "../lib/format"
 import { Card } from "../ui/Card"
 import { Badge, Empty } from "../ui/status"
 import { Text } from "../ui/Text"
+import { KeptConfig } from "./KeptConfig"
 
 const CHANGES: Record<string, string> = {
   put: "Stored",
@@ -23,18 +24,19 @@ function remark({ change, faults, why }: AuditEntry): string {
   return why === null ? "" : `: ${why}`
 }
 
-export function AuditLog({ source }: { source: Resource<PolicyList> }) {
+export function AuditLog({ source, version }: { source: Resource<PolicyList>; version: number }) {
   return (
     <Card title="Audit log" source={source}>
       <ol class="feed scroll" tabIndex={0}>
         {source.data?.audit.toReversed().map((entry) => (
-          <li>
+          <li key={`${entry.index} ${entry.change}`}>
             <time>{time(entry.at_ms)}</time>
-            <span>
+            <div class="grow">
               {CHANGES[entry.change] ?? entry.change} <strong>{entry.name}</strong>
               {entry.config_digest && ` with configuration ${entry.config_digest.slice(0, 12)}`}
               <Text>{remark(entry)}</Text>
-            </span>
+              {entry.config_kept && <KeptConfig entry={entry} version={version} />}
+            </div>
           </li>
         ))}
       </ol>

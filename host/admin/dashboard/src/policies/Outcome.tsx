@@ -32,7 +32,7 @@ export function Outcome({ preview: { data, error, isCurrent }, isActive, onRefre
           <strong>{moving} would move.</strong>{" "}
           {isActive
             ? "New streams already follow this policy. Rebalance to move the others."
-            : "Open streams move in a rebalance, after the activation."}
+            : "Those on a permitted node wait for a rebalance after the activation."}
         </Notice>
       ) : (
         <Notice tone={isActive ? "good" : "info"} action={refresh}>

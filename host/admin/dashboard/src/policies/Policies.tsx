@@ -34,7 +34,7 @@ export function Policies() {
         {selected && <Workbench list={list} entry={selected} />}
         <Routes />
         <div class="split">
-          <AuditLog source={source} />
+          <AuditLog source={source} version={list.settings.version} />
           <Failures />
         </div>
       </div>

@@ -2,9 +2,9 @@ import { change } from "../api/client"
 import type { Activation, PolicyList } from "../api/types"
 import { link } from "../lib/route"
 import { Confirm } from "../ui/dialog"
-import { Text } from "../ui/Text"
 import { nameOf, NATIVE } from "./catalog"
 import { ConfigDiff } from "./ConfigDiff"
+import { ConfigListing } from "./ConfigListing"
 import { FailureChange } from "./FailureChange"
 import { reportLifted } from "./Lifted"
 
@@ -20,17 +20,10 @@ export function RollbackDialog({ list, previous }: { list: PolicyList; previous:
     <Confirm title={`Roll back ${nameOf(list, list.active)}?`} verb="Roll back" danger onConfirm={confirm}>
       <p>
         <strong>{nameOf(list, previous)}</strong> becomes active again{config === "" && ", without a configuration"}.
-        Streams that have moved do not return by themselves.
+        Streams that have moved return only if it forbids their node, or in a rebalance.
       </p>
       {config && (
-        <figure class="listing" aria-label="Returning configuration">
-          <figcaption>The configuration that returns</figcaption>
-          <pre class="scroll" tabIndex={0}>
-            <span>
-              <Text>{config}</Text>
-            </span>
-          </pre>
-        </figure>
+        <ConfigListing label="Returning configuration" caption="The configuration that returns" text={config} />
       )}
       {typeof config === "string" && <ConfigDiff active={settings.config} next={config} />}
       {onFailure && previous !== NATIVE && <FailureChange active={settings.on_failure} next={onFailure} />}

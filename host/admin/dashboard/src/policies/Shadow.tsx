@@ -1,13 +1,13 @@
-import { change } from "../api/client"
 import { usePoll } from "../api/poll"
 import type { PolicyList, ShadowClass, ShadowReport, Tally } from "../api/types"
 import { age, count, plural } from "../lib/format"
 import { Action } from "../ui/action"
 import { Card } from "../ui/Card"
-import { ask, Confirm } from "../ui/dialog"
+import { ask } from "../ui/dialog"
 import { type Column, Table } from "../ui/Table"
 import { LongText, Message, Text } from "../ui/Text"
 import { ActivateDialog } from "./ActivateDialog"
+import { StopShadowDialog } from "./ShadowDialog"
 
 const MAX_ROWS = 50
 const NAME_LENGTH = 100
@@ -29,7 +29,7 @@ export function Shadow({ list, digest }: { list: PolicyList; digest: string }) {
   const { shadow_config: config, settings } = list
   const actions = (
     <>
-      <Action onClick={() => ask(<StopDialog />)}>Stop shadowing…</Action>
+      <Action onClick={() => ask(<StopShadowDialog list={list} />)}>Stop shadowing…</Action>
       {typeof config === "string" && (
         <Action
           primary
@@ -132,14 +132,5 @@ function Differences({ tallies }: { tallies: Tally[] }) {
         )),
       )}
     </Table>
-  )
-}
-
-function StopDialog() {
-  const confirm = () => change("DELETE", "policies/shadow").then(() => "Stopped shadowing.")
-  return (
-    <Confirm title="Stop shadowing?" verb="Stop" onConfirm={confirm}>
-      <p>The report is discarded.</p>
-    </Confirm>
   )
 }

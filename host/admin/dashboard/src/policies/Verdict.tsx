@@ -1,5 +1,5 @@
-import type { DecisionChanges, Rehearsal } from "../api/types"
-import { count } from "../lib/format"
+import type { DecisionChanges, Evacuation, Rehearsal } from "../api/types"
+import { count, plural } from "../lib/format"
 import { Notice } from "../ui/status"
 import { Message, Text } from "../ui/Text"
 import { Warnings } from "./Warnings"
@@ -10,7 +10,7 @@ const isLift = ({ kind }: { kind: string }) => kind === "admitted" || kind === "
 export const liftsRule = ({ regressions }: Rehearsal) => regressions.some(isLift)
 
 /** The result of a rehearsal, as `policy activate` prints it. */
-export function Verdict({ rehearsal }: { rehearsal: Rehearsal }) {
+export function Verdict({ rehearsal, title = "Rehearsal" }: { rehearsal: Rehearsal; title?: string }) {
   const { passed, summary, regressions, lockouts, lifted, difference, causes, warnings, gaps, caveats } = rehearsal
   const isCutShort = !passed && regressions.length === 0
   const isClear = passed && warnings.length + lifted.length === 0
@@ -19,7 +19,10 @@ export function Verdict({ rehearsal }: { rehearsal: Rehearsal }) {
       <Notice
         tone={isClear ? "good" : passed && lifted.length > 0 ? "warning" : passed || isCutShort ? "info" : "error"}
       >
-        <strong>Rehearsal {passed ? "passed" : isCutShort ? "cut short" : "failed"}:</strong> <Text>{summary}</Text>.
+        <strong>
+          {title} {passed ? "passed" : isCutShort ? "cut short" : "failed"}:
+        </strong>{" "}
+        <Text>{summary}</Text>.
         {lockouts.map((lockout) => (
           <p>
             <Message>{`It ${lockout}`}</Message>
@@ -51,8 +54,24 @@ export function Verdict({ rehearsal }: { rehearsal: Rehearsal }) {
           </span>
         ))}
       </Notice>
+      {rehearsal.evacuation && <Evacuating {...rehearsal.evacuation} />}
       <Warnings texts={[...warnings, ...gaps]} />
     </>
+  )
+}
+
+function Evacuating({ moving, staying, is_estimate, is_automatic }: Evacuation) {
+  const streams = (number: number) => `${is_estimate ? "About " : ""}${plural(number, "stream")}`
+  const when = is_automatic ? "after the activation" : "in the next rebalance"
+  return (
+    <Notice tone={staying > 0 ? "warning" : "info"}>
+      {moving > 0 && (
+        <p>
+          <strong>{streams(moving)} will move</strong> off forbidden nodes {when}.
+        </p>
+      )}
+      {staying > 0 && <p>{streams(staying)} will stay on a forbidden node, because no other is permitted.</p>}
+    </Notice>
   )
 }
 

@@ -7,7 +7,7 @@ export interface Draft {
   text: string
   /** The `settings.version` that was active when the draft began. */
   version: number
-  /** The texts that the example has replaced, newest first. */
+  /** The texts that the example or an earlier configuration has replaced, newest first. */
   replaced: string[]
 }
 

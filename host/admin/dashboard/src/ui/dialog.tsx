@@ -70,8 +70,8 @@ export function Confirm({ title, verb, danger, disabled, onConfirm, children }: 
       <form class="stack" onSubmit={submit}>
         <h2 id={id}>{title}</h2>
         {children}
-        <Failure error={task.error} />
         <footer>
+          <Failure error={task.error} />
           <button type="button" onClick={() => dialog.current?.close()}>
             {task.busy ? "Close" : "Cancel"}
           </button>
