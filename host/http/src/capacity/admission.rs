@@ -171,3 +171,30 @@ impl Capacity {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings::Settings;
+    use headwater_node_env::sim::World;
+    use headwater_node_stream::quota::Accounts;
+    use http::Request;
+    use std::sync::Arc;
+
+    #[tokio::test(start_paused = true)]
+    async fn relays_exceed_the_limit_by_at_most_half() {
+        let settings = Settings { max_live: 6, ..Settings::default() };
+        let capacity = Capacity::new(&World::new(1).env("n"), &settings, true, Arc::default());
+        let admits = |request: request::Builder, relays| {
+            capacity.http_counters.live_readers.store(relays, Relaxed);
+            let (head, ()) = request.body(()).unwrap().into_parts();
+            let slot = Accounts::default().admit_reader().unwrap();
+            capacity.admit_reader(slot, &head, None, None).is_ok()
+        };
+
+        let relay = || Request::get("/a").header(names::START_ONLY, "true");
+        assert!(admits(relay(), 8));
+        assert!(!admits(relay(), 9));
+        assert!(admits(Request::get("/a"), 9), "relays keep out the node's own clients");
+    }
+}
