@@ -1,6 +1,6 @@
-//! The leader's loop for automatic rebalancing. [`Rebalancer`] makes its decisions.
+//! The leader's loop for automatic rebalancing, and for evacuating forbidden nodes. [`Rebalancer`] makes its decisions.
 
-use crate::planner::{Next, Plan, Rebalancer};
+use crate::planner::{Next, Plan, Rebalancer, Scope};
 use crate::{Controller, rebalance};
 use headwater_node_metadata::View;
 use headwater_node_peer::AutoReport;
@@ -16,18 +16,27 @@ pub(crate) async fn run(controller: Arc<Controller>) {
     loop {
         controller.env.clock.sleep(Rebalancer::POLL_INTERVAL).await;
         let view = controller.metadata.view();
-        if !view.auto_rebalance().enabled || !controller.metadata.status().is_leader {
+        let has_work = view.auto_rebalance().enabled || view.is_evacuating();
+        if !has_work || !controller.metadata.status().is_leader {
             (rebalancer, transfers) = (Rebalancer::default(), JoinSet::new());
             controller.movement.balance.lock().auto = AutoReport::default();
-        } else if rebalancer.is_due(&view, controller.env.clock.monotonic()) {
-            plan(&controller, &view, &mut rebalancer).await;
+            continue;
+        }
+
+        if let Some(scope) = rebalancer.due(&view, controller.env.clock.monotonic()) {
+            plan(&controller, &view, scope, &mut rebalancer).await;
             follow(&controller, &mut rebalancer, &mut transfers).await;
+        }
+        if let Some(command) = rebalancer.end_of_evacuation(&view)
+            && let Err(error) = controller.metadata.propose(command).await
+        {
+            tracing::debug!(%error, "failed to record the end of an evacuation; will retry");
         }
     }
 }
 
 /// Plans, and publishes the findings.
-async fn plan(controller: &Controller, view: &Arc<View>, rebalancer: &mut Rebalancer) {
+async fn plan(controller: &Controller, view: &Arc<View>, scope: Scope, rebalancer: &mut Rebalancer) {
     let clock = controller.env.clock.clone();
     let began = clock.monotonic();
     let damping = rebalancer.damping(view, began, controller.env.now_ms());
@@ -35,9 +44,9 @@ async fn plan(controller: &Controller, view: &Arc<View>, rebalancer: &mut Rebala
     let guard = Arc::new(());
     let alive = Arc::downgrade(&guard);
     let has_time = move || alive.strong_count() > 0 && clock.monotonic() < began + Rebalancer::PLAN_TIMEOUT;
-    let plan = rebalance::plan_with(controller, Purpose::Live, view, Some(damping), has_time).await;
+    let plan = rebalance::plan_with(controller, Purpose::Live, view, scope, Some(damping), has_time).await;
     let plan = plan.unwrap_or_else(|error| Plan { error: Some(error), ..Plan::default() });
-    let report = rebalancer.accept(view, plan, began, controller.env.clock.monotonic());
+    let report = rebalancer.accept(view, scope, plan, began, controller.env.clock.monotonic());
     let published = &mut controller.movement.balance.lock().auto;
     if report.unstable.count > 0 && published.unstable.count == 0 {
         let streams = report.unstable.count;

@@ -5,7 +5,7 @@
 //! - `plan`, `planner`, `assignment`: pure decisions
 //! - `execute`, `recovery`, `drain`, `rebalance`, `auto_rebalance`: run planned actions and transfers
 //! - `evaluate`, `recheck`, `violations`: call the policy, revisit its decisions and find misplaced streams
-//! - `preview`, `figures`: try a policy that is not active, and measure the result
+//! - `preview`, `figures`: try a policy or labels that are not active, and measure the result
 //! - `movement`: transfer proposals, progress and counters
 //! - `gc`, `orphans`, `pins`, `maintenance`: garbage collection, backup pins, expiry and retention
 //! - `erasure`: removes deleted data from the stores by a deadline

@@ -1,13 +1,14 @@
-//! Plans a rebalance with a policy that is not active.
+//! Plans a rebalance or an evacuation with a policy that is not active.
 
 use crate::Controller;
-use crate::planner::{self, Options, Plan};
+use crate::planner::{self, Options, Plan, Scope};
 use crate::rebalance::{ONE_AT_A_TIME, PlanError};
 use headwater_node_admin_api::preview::ForbiddenStream;
+use headwater_node_admin_api::rehearsal::Evacuation;
 use headwater_node_metadata::decision::{Config, GroupRequest, Inputs, PlaceRequest, Settings, Verdict};
 use headwater_node_metadata::{Digest, Placement, PlacementObserver, StreamId, View};
 use headwater_node_peer::ClusterTraffic;
-use headwater_node_policy::Planner;
+use headwater_node_policy::{Planner, Policies};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,6 +17,8 @@ use std::sync::Arc;
 const SAMPLE_SIZE: u64 = 10_000;
 /// A sample includes this many of the busiest streams, because a few of them can decide the balance.
 const ALWAYS_SAMPLED: usize = 1000;
+/// An evacuation is counted in ever larger samples, until one has all streams or the time is up.
+const EVACUATION_SAMPLES: [u64; 5] = [10, 100, 1_000, 10_000, 100_000];
 
 /// A plan that will not run.
 pub struct Preview {
@@ -52,7 +55,9 @@ pub async fn plan(
         let _lock = lock;
         let streams = view.totals().placed + view.totals().opened;
         let busiest = busiest(&traffic);
-        let view = view.hypothetical(policy, settings, |id| is_sampled(id, streams) || busiest.contains(&id));
+        let view = view.hypothetical(policy, settings, |id| {
+            is_sampled(id, streams, SAMPLE_SIZE) || busiest.contains(&id)
+        });
 
         let recorder = FailureRecorder { planner: Planner(&policies), failures: Mutex::default() };
         let none = ClusterTraffic::default();
@@ -83,6 +88,51 @@ pub async fn plan(
     }
 }
 
+/// Counts the streams that would have to leave their nodes if `active` became `next`, whose policy must be compiled.
+/// Blocks while `has_time` returns true.
+pub fn evacuation(
+    policies: &Policies,
+    active: &View,
+    next: &View,
+    has_time: &dyn Fn() -> bool,
+) -> Option<Evacuation> {
+    if !next.is_enforced() || has_same_constraints(active, next) {
+        return None;
+    }
+
+    let streams = next.totals().placed + next.totals().opened;
+    let options =
+        Options { busy: &BTreeMap::new(), traffic: &ClusterTraffic::default(), damping: None, has_time };
+    let mut counted = None;
+    for size in EVACUATION_SAMPLES {
+        let policy = next.active_policy().policy;
+        let view =
+            next.hypothetical(policy, next.policy_settings().clone(), |id| is_sampled(id, streams, size));
+        let plan = planner::plan(&view, &Planner(policies), &options, Scope::Forbidden);
+        if plan.timed_out {
+            break;
+        }
+
+        let scale = |count: usize| count as u64 * streams.max(size) / size;
+        counted = Some(Evacuation {
+            moving: scale(plan.steps.len()),
+            staying: scale(plan.blocked.len()),
+            is_estimate: size < streams,
+            is_automatic: view.is_evacuating() || view.auto_rebalance().enabled,
+        });
+        if size >= streams {
+            break;
+        }
+    }
+    counted.filter(|counted| counted.moving + counted.staying > 0)
+}
+
+fn has_same_constraints(active: &View, next: &View) -> bool {
+    let has_same_labels = active.nodes().map(|node| &node.labels).eq(next.nodes().map(|node| &node.labels));
+    let has_same_policy = active.active_policy().policy == next.active_policy().policy;
+    has_same_labels && has_same_policy && active.policy_settings() == next.policy_settings()
+}
+
 /// A plan moves or blocks every stream on a forbidden node that is not leaving it already, so only those are checked.
 fn forbidden(
     view: &View,
@@ -108,9 +158,9 @@ fn busiest(traffic: &ClusterTraffic) -> BTreeSet<StreamId> {
 }
 
 /// Hashes the id, because streams are often placed in turn and every nth one would be on the same node.
-fn is_sampled(id: StreamId, streams: u64) -> bool {
+fn is_sampled(id: StreamId, streams: u64, size: u64) -> bool {
     let hash = id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    (u128::from(hash) * u128::from(streams)) >> 64 < u128::from(SAMPLE_SIZE)
+    (u128::from(hash) * u128::from(streams)) >> 64 < u128::from(size)
 }
 
 /// A plan leaves a stream in place if the policy fails on it, which would look like a decision.
@@ -156,13 +206,13 @@ mod tests {
 
     #[test]
     fn small_clusters_are_not_sampled() {
-        assert!((0..50_000).all(|id| is_sampled(StreamId(id), SAMPLE_SIZE)));
+        assert!((0..50_000).all(|id| is_sampled(StreamId(id), SAMPLE_SIZE, SAMPLE_SIZE)));
     }
 
     #[test]
     fn a_sample_covers_streams_that_were_placed_in_turn() {
         let mut nodes = [0; 100];
-        for id in (0..1_000_000).filter(|id| is_sampled(StreamId(*id), 1_000_000)) {
+        for id in (0..1_000_000).filter(|id| is_sampled(StreamId(*id), 1_000_000, SAMPLE_SIZE)) {
             nodes[id as usize % 100] += 1;
         }
         assert!(nodes.iter().all(|streams| (80..=120).contains(streams)), "{nodes:?}");

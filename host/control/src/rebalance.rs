@@ -5,7 +5,7 @@
 
 use super::movement;
 use super::plan::MAX_CONCURRENT_TRANSFERS;
-use crate::planner::{self, Damping, Options, Plan, Step};
+use crate::planner::{self, Damping, Options, Plan, Scope, Step};
 use crate::{Controller, EvaluateError};
 use headwater_node_metadata::{NodeId, Ownership, StreamId, View};
 use headwater_node_policy::Purpose;
@@ -77,7 +77,7 @@ pub async fn plan(
         let _lock = &lock;
         has_time()
     };
-    match plan_with(controller, purpose, &controller.metadata.view(), None, has_time).await {
+    match plan_with(controller, purpose, &controller.metadata.view(), Scope::All, None, has_time).await {
         Ok(plan) if plan.timed_out => Err(PlanError::TooSlow),
         Ok(plan) => Ok(plan),
         Err(_) => Err(PlanError::BrokeOff),
@@ -89,6 +89,7 @@ pub(crate) async fn plan_with(
     controller: &Controller,
     purpose: Purpose,
     view: &Arc<View>,
+    scope: Scope,
     damping: Option<Damping>,
     has_time: impl Fn() -> bool + Send + 'static,
 ) -> Result<Plan, EvaluateError> {
@@ -102,7 +103,7 @@ pub(crate) async fn plan_with(
     let planning = controller.evaluate_concurrently(purpose, view, move |view, placement| {
         let options =
             Options { busy: &busy, traffic: &traffic, damping: damping.as_ref(), has_time: &has_time };
-        planner::rebalance(view, placement, &options)
+        planner::plan(view, placement, &options, scope)
     });
     planning.await
 }
@@ -141,8 +142,16 @@ pub fn start(controller: &Arc<Controller>, moves: Vec<Step>) -> bool {
 /// Proposes a transfer and waits for it to finish.
 pub(crate) async fn transfer(controller: &Controller, step: Step) -> Result<(), String> {
     headwater_node_env::fail_point!("rebalance.move");
-    movement::start_one(controller, &step).await?;
+    let started = movement::start_one(controller, &step).await;
     let it = step.transfer;
+    if let Err(why) = started {
+        // An evacuation and an operator's rebalance may both have planned to move it.
+        let destination =
+            controller.metadata.view().stream(it.stream).and_then(|stream| stream.destination());
+        let has_left = destination.is_some_and(|node| node != it.source);
+        return if has_left { Ok(()) } else { Err(why) };
+    }
+
     let began = controller.env.clock.monotonic();
     loop {
         let view = controller.metadata.view();

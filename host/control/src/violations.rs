@@ -26,12 +26,14 @@ pub(crate) async fn run(controller: Arc<Controller>) {
             continue;
         }
 
+        // Without a log entry, no result can have changed.
+        if cache.index == view.index() {
+            continue;
+        }
+
         let constraints_index = view.constraints_index();
         if cache.constraints_index != constraints_index || now >= cache.expires {
             cache = Cache { constraints_index, expires: now + CACHE_TTL, ..Cache::default() };
-        }
-        if cache.index == view.index() {
-            continue;
         }
 
         let Ok(found) = cache.scan(&controller, &view).await else { continue };
@@ -40,7 +42,7 @@ pub(crate) async fn run(controller: Arc<Controller>) {
         if streams > before.map_or(0, |(_, before)| before.count) {
             tracing::warn!(
                 streams,
-                "streams are open on nodes that the policy forbids; run `headwater rebalance`"
+                "streams are open on nodes that the policy forbids; see `headwater rebalance --status`"
             );
         }
     }

@@ -47,6 +47,9 @@ fn summarize(balance: &Balance) {
         out!("          {} pending, {} cooling down", balance.pending, balance.cooling_down);
     } else {
         out!("rebalance manual");
+        if balance.pending > 0 {
+            out!("          {} will move off forbidden nodes", plural(balance.pending, "stream"));
+        }
     }
     if let Some(problem) = &balance.problem {
         out!("          {}", sanitize(problem));

@@ -88,12 +88,14 @@ impl Change {
         let outage =
             rehearsal.outages.first().context("cannot rehearse the change: the response has no result")?;
         if as_json {
-            print_json(&json!(outage));
+            let mut result = json!(outage);
+            result["evacuation"] = json!(rehearsal.evacuation);
+            print_json(&result);
             return Ok(());
         }
         out!("{}", self.describe(outage, "would"));
-        if outage.forbidden > 0 {
-            out!("{}", self.describe_forbidden(outage, "would"));
+        if let Some(evacuation) = rehearsal.evacuation {
+            out!("{evacuation}");
         }
         if let Some(busiest) = outage.busiest {
             let subject = match self {
@@ -110,9 +112,9 @@ impl Change {
             if outage.stranded + outage.fallbacks > 0 {
                 note!("warning: {}", self.describe(outage, "will"));
             }
-            if outage.forbidden > 0 {
-                note!("warning: {}", self.describe_forbidden(outage, "will"));
-            }
+        }
+        if let Some(evacuation) = rehearsal.evacuation {
+            note!("{evacuation}");
         }
         if rehearsal.remaining > 0 {
             let sampled = rehearsal.streams + rehearsal.remaining;
@@ -151,20 +153,5 @@ impl Change {
             ));
         }
         Vec::from_iter(lines.iter().map(|line| sanitize(line))).join("\n")
-    }
-
-    fn describe_forbidden(&self, outage: &Outage, will: &str) -> String {
-        let subject = self.subject();
-        let node = sanitize(&outage.lost);
-        let streams = plural(outage.forbidden, "open stream");
-        let remedy = if outage.stranded > 0 {
-            "add or label a node that the policy permits, and run `headwater rebalance` to move them"
-        } else {
-            "run `headwater rebalance` to move them"
-        };
-        format!(
-            "{subject} of {node} {will} leave {streams} of the sample on a node that the policy forbids\n\
-             after the change, {remedy}; `headwater rebalance --status` lists them"
-        )
     }
 }

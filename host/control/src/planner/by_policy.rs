@@ -1,9 +1,10 @@
 //! Rebalancing under a custom policy, which is called for every stream or group.
 
 use super::damping::{discount, discount_groups};
-use super::projection::{Projection, Unit};
+use super::evacuation::is_decided;
+use super::projection::{Member, Projection, Unit};
 use super::spread::{Queue, Tenants};
-use super::{Options, Plan, Settling, Step, movable, without_slots};
+use super::{Options, Plan, Scope, Settling, Step, movable, without_slots};
 use headwater_node_metadata::decision::{Decision, Trigger};
 use headwater_node_metadata::{Candidate, NodeId, Ownership, Placement, Stream, View};
 use std::collections::BTreeMap;
@@ -13,14 +14,14 @@ const MAX_ROUNDS: usize = 8;
 /// An exchange may load a node this much more than the busiest one was before.
 const EXCHANGE_HEADROOM: f64 = 1.05;
 
-pub(super) fn plan(view: &View, placement: &dyn Placement, options: &Options<'_>) -> Plan {
+pub(super) fn plan(view: &View, placement: &dyn Placement, options: &Options<'_>, scope: Scope) -> Plan {
     let mut plan = Plan { uses_traffic: view.inputs(placement).traffic, ..Plan::default() };
-    let Ok(units) = units(view, placement, options) else { return Plan { timed_out: true, ..plan } };
+    let Ok(units) = units(view, placement, options, scope) else { return Plan { timed_out: true, ..plan } };
     let mut tenants = Tenants::default();
     units.iter().flat_map(|unit| &unit.members).for_each(|it| tenants.add(&it.stream.name, it.node, 1));
     let nodes = Projection::new(view, placement, options, &units);
     plan.missing.extend(options.traffic.missing.iter().filter(|_| plan.uses_traffic));
-    let mut pass = Pass { view, placement, options, nodes, units, tenants, moved: Vec::new(), plan };
+    let mut pass = Pass { view, placement, options, scope, nodes, units, tenants, moved: Vec::new(), plan };
     pass.plan.timed_out = pass.run().is_err();
     pass.finish()
 }
@@ -31,13 +32,17 @@ fn check_time(options: &Options<'_>) -> Result<(), Timeout> {
     if (options.has_time)() { Ok(()) } else { Err(Timeout) }
 }
 
-/// The streams of all nodes but draining ones, cheapest first on each. Pending transfers count at their target.
+/// The streams that may move, cheapest first on each node. Pending transfers count at their target.
 fn units<'a>(
     view: &'a View,
     placement: &dyn Placement,
     options: &Options<'_>,
+    scope: Scope,
 ) -> Result<Vec<Unit<'a>>, Timeout> {
-    let nodes = view.choices().into_iter().map(|it| it.id).chain(without_slots(view));
+    let nodes = match scope {
+        Scope::All => Vec::from_iter(view.choices().into_iter().map(|it| it.id).chain(without_slots(view))),
+        Scope::Forbidden => Vec::from_iter(view.registered_nodes().map(|node| node.id)),
+    };
     let mut units = Vec::new();
     let mut groups = BTreeMap::new();
     let has_groups = view.inputs(placement).groups;
@@ -64,6 +69,7 @@ struct Pass<'a> {
     view: &'a View,
     placement: &'a dyn Placement,
     options: &'a Options<'a>,
+    scope: Scope,
     nodes: Projection,
     units: Vec<Unit<'a>>,
     tenants: Tenants<'a>,
@@ -85,6 +91,10 @@ impl<'a> Pass<'a> {
         for unit in 0..self.units.len() {
             self.evacuate(unit)?;
         }
+        if self.scope == Scope::Forbidden {
+            return Ok(());
+        }
+
         for unit in 0..self.units.len() {
             self.reunite(unit)?;
         }
@@ -113,7 +123,7 @@ impl<'a> Pass<'a> {
         Ok(())
     }
 
-    /// Moves the members that are on a forbidden node or on one without slots, and their group with them.
+    /// Moves the members that may not stay, and their group with them.
     fn evacuate(&mut self, unit: usize) -> Result<(), Timeout> {
         let others = self.nodes.without(&self.units[unit]);
         for member in 0..self.units[unit].members.len() {
@@ -123,11 +133,11 @@ impl<'a> Pass<'a> {
             if it.node != source || stream.transfer.is_some() {
                 continue;
             }
-            let violates = self.nodes.candidate(source).is_some();
-            if violates && self.permits(&others, unit, member, source)? {
+            if self.may_stay(&others, unit, member)? {
                 continue;
             }
 
+            let violates = self.scope == Scope::Forbidden || self.nodes.candidate(source).is_some();
             self.units[unit].is_fixed = true;
             self.units[unit].violates |= violates;
             if self.is_held(stream, violates) {
@@ -151,13 +161,32 @@ impl<'a> Pass<'a> {
             let mut members = vec![member];
             for (other, it) in self.units[unit].members.iter().enumerate() {
                 let may_move = other != member && it.node != target && it.stream.transfer.is_none();
-                if may_move && self.permits(&others, unit, other, target)? {
+                if may_move && !self.stays_forced(it.stream) && self.permits(&others, unit, other, target)? {
                     members.push(other);
                 }
             }
             self.relocate(unit, &members, target, decision);
         }
         Ok(())
+    }
+
+    /// A rebalance also empties the nodes without slots. An evacuation empties only forbidden ones.
+    fn may_stay(&self, others: &Projection, unit: usize, member: usize) -> Result<bool, Timeout> {
+        let Member { stream, origin, .. } = self.units[unit].members[member];
+        match self.scope {
+            Scope::Forbidden if is_decided(self.view, stream) => Ok(true),
+            Scope::Forbidden if self.nodes.candidate(origin).is_none() => {
+                check_time(self.options)?;
+                Ok(self.view.permits(self.placement, stream, origin).is_ok())
+            }
+            Scope::Forbidden | Scope::All => self.permits(others, unit, member, origin),
+        }
+    }
+
+    /// Only a rebalance that an operator requested undoes a forced transfer.
+    fn stays_forced(&self, stream: &Stream) -> bool {
+        let is_automatic = self.scope == Scope::Forbidden || self.options.damping.is_some();
+        is_automatic && self.view.is_forced(stream)
     }
 
     /// Brings a split group to the node with most of its streams, and applies cool-downs.
@@ -404,7 +433,8 @@ impl<'a> Pass<'a> {
     }
 
     fn is_held(&mut self, stream: &Stream, violates: bool) -> bool {
-        self.options.damping.is_some_and(|it| it.holds(self.view, stream.id, violates, &mut self.plan))
+        self.stays_forced(stream)
+            || self.options.damping.is_some_and(|it| it.holds(self.view, stream.id, violates, &mut self.plan))
     }
 
     fn relocate(&mut self, unit: usize, members: &[usize], target: NodeId, decision: Decision) {

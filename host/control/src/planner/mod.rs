@@ -3,6 +3,7 @@
 mod by_policy;
 mod by_share;
 mod damping;
+mod evacuation;
 mod projection;
 mod rebalancer;
 mod single;
@@ -90,6 +91,15 @@ impl Step {
     }
 }
 
+/// Which streams a plan may move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// Any stream, for a rebalance.
+    All,
+    /// Those on forbidden nodes and their groups, for an evacuation.
+    Forbidden,
+}
+
 pub(crate) struct Options<'a> {
     /// For a policy that uses load reports.
     pub busy: &'a BTreeMap<StreamId, StreamLoad>,
@@ -106,9 +116,18 @@ pub(crate) fn rebalance(view: &View, placement: &dyn Placement, options: &Option
         Some(policy) if !policy.digest.is_default_policy() => {
             let uses_load = uses_load(view, placement);
             let busy = if uses_load { options.busy } else { &BTreeMap::new() };
-            Plan { uses_load, ..by_policy::plan(view, placement, &Options { busy, ..*options }) }
+            Plan { uses_load, ..by_policy::plan(view, placement, &Options { busy, ..*options }, Scope::All) }
         }
         _ => by_share::plan(view, options.damping),
+    }
+}
+
+/// Plans the transfers of a rebalance or of an evacuation.
+pub(crate) fn plan(view: &View, placement: &dyn Placement, options: &Options<'_>, scope: Scope) -> Plan {
+    match scope {
+        Scope::All => rebalance(view, placement, options),
+        // An evacuation moves each stream once, so it needs no damping.
+        Scope::Forbidden => by_policy::plan(view, placement, &Options { damping: None, ..*options }, scope),
     }
 }
 
@@ -123,7 +142,7 @@ fn with_traffic(
     placement: &dyn Placement,
     traffic: &ClusterTraffic,
     damping: Option<&Damping>,
-    has_time: &dyn Fn() -> bool,
+    scope: Scope,
 ) -> Plan {
     let loads = traffic
         .streams
@@ -132,7 +151,7 @@ fn with_traffic(
     let busy = &BTreeMap::from_iter(loads);
     let none = ClusterTraffic::default();
     let traffic = if view.inputs(placement).traffic { traffic } else { &none };
-    rebalance(view, placement, &Options { busy, traffic, damping, has_time })
+    plan(view, placement, &Options { busy, traffic, damping, has_time: &|| true }, scope)
 }
 
 /// The load of each node that reported its traffic, once pending transfers complete.

@@ -1,9 +1,10 @@
-//! The state of automatic rebalancing: when to plan, which transfers have settled, and when each may start.
+//! The state of automatic rebalancing and of evacuations: when to plan, which transfers have settled, and when each may start.
 
-use super::{Damping, Plan, Settling, Step, with_traffic};
+use super::evacuation::Evacuation;
+use super::{Damping, Plan, Scope, Settling, Step, with_traffic};
 use crate::evaluate::Topology;
 use crate::plan::MAX_CONCURRENT_TRANSFERS;
-use headwater_node_metadata::{AutoRebalance, Ownership, Placement, StreamId, View};
+use headwater_node_metadata::{AutoRebalance, Command, Ownership, Placement, StreamId, View};
 use headwater_node_peer::{AutoReport, ClusterTraffic};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -29,9 +30,10 @@ const BUDGET_PERIOD: Duration = Duration::from_secs(60);
 pub struct Rebalancer {
     /// A change of these discards the current plan.
     inputs: (AutoRebalance, Topology),
+    evacuation: Evacuation,
     next_plan: Duration,
     /// The log index of the last plan that found nothing to do or to wait for.
-    balanced_index: u64,
+    balanced_index: Option<u64>,
     /// Since when all plans have agreed.
     settling: BTreeMap<Settling, Duration>,
     /// The settled transfers that have not started.
@@ -71,9 +73,9 @@ impl Rebalancer {
     ) -> Vec<Step> {
         let end = now + Self::POLL_INTERVAL;
         let mut started = Vec::new();
-        if view.auto_rebalance().enabled && self.is_due(view, now) {
+        if let Some(scope) = self.due(view, now) {
             let damping = self.damping(view, now, now.as_millis() as u64);
-            self.accept(view, with_traffic(view, placement, traffic, Some(&damping), &|| true), now, now);
+            self.accept(view, scope, with_traffic(view, placement, traffic, Some(&damping), scope), now, now);
         }
         while now < end {
             match self.next(view, now, 0) {
@@ -85,16 +87,39 @@ impl Rebalancer {
         started
     }
 
-    /// Whether to plan now.
-    pub(crate) fn is_due(&mut self, view: &View, now: Duration) -> bool {
+    /// What to plan now, if anything.
+    pub(crate) fn due(&mut self, view: &View, now: Duration) -> Option<Scope> {
         let inputs = (view.auto_rebalance(), Topology::of(view));
-        if inputs == self.inputs {
-            return self.queue.is_empty() && now >= self.next_plan && view.index() != self.balanced_index;
+        if inputs != self.inputs {
+            self.inputs = inputs;
+            self.evacuation = Evacuation::default();
+            self.next_plan = Duration::ZERO;
+            self.balanced_index = None;
+            self.settling.clear();
+            self.queue.clear();
+            self.next_start = self.next_start.min(now + self.spacing());
         }
-        self.inputs = inputs;
-        self.settling.clear();
-        self.next_start = self.next_start.min(now + self.spacing());
-        true
+
+        let may_be_unbalanced = now >= self.next_plan && self.balanced_index != Some(view.index());
+        if !self.queue.is_empty() {
+            None
+        } else if self.evacuation.is_due(view, now) {
+            Some(Scope::Forbidden)
+        } else if view.auto_rebalance().enabled && may_be_unbalanced {
+            Some(Scope::All)
+        } else {
+            None
+        }
+    }
+
+    /// The command that ends the evacuation, if the last plan found it complete.
+    pub(crate) fn end_of_evacuation(&self, view: &View) -> Option<Command> {
+        let is_current = self.inputs.1 == Topology::of(view);
+        if view.is_evacuating() && self.evacuation.is_complete && is_current {
+            Some(Command::EndEvacuation { basis: view.constraints_index() })
+        } else {
+            None
+        }
     }
 
     pub(crate) fn damping(&mut self, view: &View, now: Duration, now_ms: u64) -> Damping {
@@ -106,8 +131,32 @@ impl Rebalancer {
         Damping { now_ms, recent, settling: self.settling.keys().cloned().collect() }
     }
 
-    /// Queues the settled transfers of a plan that was made between `began` and `now`.
+    /// Queues the transfers of a plan that was made between `began` and `now`.
     pub(crate) fn accept(
+        &mut self,
+        view: &View,
+        scope: Scope,
+        plan: Plan,
+        began: Duration,
+        now: Duration,
+    ) -> AutoReport {
+        self.deadline = now + Self::PLAN_TIMEOUT;
+        self.moving_group = None;
+        match scope {
+            Scope::All => self.accept_rebalance(view, plan, began, now),
+            Scope::Forbidden => {
+                self.evacuation.accept(view, &plan, now, now.saturating_sub(began) * PAUSE_FACTOR);
+                // This report replaces that of the last rebalance.
+                self.balanced_index = None;
+                let problem = problem(view, &plan);
+                self.queue = plan.steps.into();
+                AutoReport { pending: self.queued(), problem, ..AutoReport::default() }
+            }
+        }
+    }
+
+    /// Queues only the transfers that have settled.
+    fn accept_rebalance(
         &mut self,
         view: &View,
         mut plan: Plan,
@@ -122,7 +171,7 @@ impl Rebalancer {
         let Plan { mut steps, cooling_down, unstable, uses_traffic, uses_load, .. } = plan;
         // Traffic can change without a log entry.
         if steps.is_empty() && cooling_down == 0 && problem.is_none() && !uses_traffic {
-            self.balanced_index = view.index();
+            self.balanced_index = Some(view.index());
         }
         let report = AutoReport { pending: steps.len() as u64, cooling_down, unstable, problem };
         let (interval, settle_time) = match (uses_traffic, uses_load) {
@@ -144,7 +193,7 @@ impl Rebalancer {
             // Load reports lag behind transfers.
             self.settling.clear();
         }
-        (self.queue, self.deadline, self.moving_group) = (steps.into(), now + Self::PLAN_TIMEOUT, None);
+        self.queue = steps.into();
         report
     }
 

@@ -7,6 +7,7 @@ use headwater_node_metadata::{
     Digest, Entry, NativePlacement, Needs, Outcome, Position, Rejection, sha256, version,
 };
 use std::sync::LazyLock;
+use std::time::Duration;
 
 const COOLDOWN_MS: u64 = 300_000;
 static NO_TRAFFIC: LazyLock<ClusterTraffic> = LazyLock::new(ClusterTraffic::default);
@@ -41,7 +42,7 @@ fn apply(cluster: &mut Cluster, node: u64, command: Command) {
 /// Three nodes with this many open streams, under a policy that can refuse.
 fn cluster(counts: [u64; 3]) -> Cluster {
     let mut cluster = three();
-    cluster.apply(Entry::Upgrade(version::V15));
+    cluster.apply(Entry::Upgrade(version::LATEST));
     for (node, count) in (1..).zip(counts) {
         for number in 0..count {
             cluster.open_stream(session(node, 10), &format!("/{node}/{number}"));
@@ -196,5 +197,52 @@ fn returns_to_an_earlier_owner_extend_the_cooldown_and_are_reported() {
         let plan = automatic(&cluster, &PREFER_3, factor * COOLDOWN_MS - 1);
         assert_eq!((plan.steps.len(), plan.unstable.count), (0, unstable));
         assert_eq!(targets(&automatic(&cluster, &PREFER_3, factor * COOLDOWN_MS)), [3]);
+    }
+}
+
+fn evacuation(cluster: &Cluster, policy: &dyn Placement) -> Plan {
+    plan(&cluster.state.view(), policy, &options(), Scope::Forbidden)
+}
+
+#[test]
+fn an_evacuation_empties_only_forbidden_nodes_even_if_they_have_no_slots() {
+    let mut cluster = cluster([2, 1, 4]);
+    apply(&mut cluster, 1, slots(1, 0));
+    assert_eq!(targets(&evacuation(&cluster, &PREFER_3)), [0; 0]);
+    assert_eq!(targets(&evacuation(&cluster, &ONLY_3)), [3; 3]);
+}
+
+#[test]
+fn a_forced_transfer_holds_without_its_history_until_the_constraints_change() {
+    let mut cluster = cluster([1, 0, 0]);
+    transfer(&mut cluster, 2, Trigger::Forced);
+    // These displace its history.
+    for number in 0..10_000 {
+        let id = cluster.create(session(1, 10), &format!("/later/{number}"));
+        let view = cluster.state.view();
+        apply(
+            &mut cluster,
+            1,
+            view.transfer_command(view.stream(id).unwrap(), NodeId(3), Trigger::Manual, ""),
+        );
+    }
+    assert_eq!(cluster.state.history(StreamId(1)), []);
+    assert_eq!(targets(&evacuation(&cluster, &ONLY_3)), [0; 0]);
+
+    change_a_label(&mut cluster);
+    assert_eq!(targets(&evacuation(&cluster, &ONLY_3)), [3]);
+}
+
+#[test]
+fn a_blocked_evacuation_does_not_ask_the_policy_again_while_the_cluster_is_idle() {
+    let view = cluster([2, 0, 0]).state.view();
+    let mut rebalancer = Rebalancer::default();
+    let refuses = Policy(|request| first(request, |_| false));
+    assert!(rebalancer.tick(Duration::ZERO, &view, &refuses, &NO_TRAFFIC).is_empty());
+    assert_eq!(rebalancer.end_of_evacuation(&view), None);
+
+    let must_not_run = Policy(|_| panic!("the policy was asked again"));
+    for second in 1..3600 {
+        rebalancer.tick(Duration::from_secs(second), &view, &must_not_run, &NO_TRAFFIC);
     }
 }

@@ -196,6 +196,7 @@ impl Apply<'_> {
         trigger: Trigger,
         decision: Decision,
     ) {
+        self.state.track_forced(id, trigger, decision.node);
         if self.state.version >= V15 {
             let index = self.index;
             let at_ms = self.at_ms;

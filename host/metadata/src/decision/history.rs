@@ -105,9 +105,10 @@ impl State {
         events.filter(move |(_, event)| event.index > index)
     }
 
-    /// Discards approvals, groups and history that may not be the policy's own.
+    /// Discards approvals, forced transfers, groups and history that may not be the policy's own.
     pub fn clear_decisions(&mut self) {
         self.approvals = Table::new();
+        self.forced = Table::new();
         self.groups = Groups::new();
         self.history = History::new();
     }

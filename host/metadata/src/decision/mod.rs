@@ -1,6 +1,7 @@
 //! Placement decisions with configuration, refusals and reasons. See `docs/design/placement.md`.
 
 mod context;
+mod evacuation;
 mod evaluate;
 mod groups;
 mod harm;
@@ -11,6 +12,7 @@ pub(crate) mod settings;
 pub use context::{
     Context, Group, GroupRequest, Inputs, NodeContext, PlacementCause, Rates, Traffic, group_prefix,
 };
+pub(crate) use evacuation::Forced;
 pub use groups::MAX_SEARCHED;
 pub(crate) use groups::{Groups, Member};
 pub use harm::Harm;

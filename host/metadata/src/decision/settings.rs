@@ -5,7 +5,7 @@ use crate::extension::{extension, is_default};
 use crate::model::Digest;
 use crate::records::Active;
 use crate::state::State;
-use crate::version::V15;
+use crate::version::{V15, V23};
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -133,6 +133,7 @@ extension! {
     /// Fields added after version 16.
     pub(crate) struct DeploymentExtension {
         1 => pub(crate) probation: Option<Probation>,
+        2 => pub(crate) is_evacuating: bool,
     }
 }
 
@@ -206,8 +207,15 @@ impl State {
         self.change_constraints(index);
     }
 
-    /// Invalidates all decisions made before `index`.
+    /// Records a change of the policy or of a label. Streams then leave the nodes that are forbidden.
     pub(crate) fn change_constraints(&mut self, index: u64) {
+        self.invalidate_decisions(index);
+        self.forced = crate::digest::Table::new();
+        self.deployment.added.is_evacuating = self.version >= V23 && self.is_enforced();
+    }
+
+    /// Invalidates all decisions made before `index`.
+    pub(crate) fn invalidate_decisions(&mut self, index: u64) {
         if self.version >= V15 {
             self.deployment.constraints_index = index;
             self.approvals = crate::digest::Table::new();

@@ -5,6 +5,7 @@ mod cold_pages;
 mod commands;
 mod constrained;
 mod drains;
+mod evacuation;
 mod groups;
 mod locality;
 mod moves;
