@@ -1,4 +1,5 @@
-//! Applies the `--label` flags that have changed since the node first registered.
+//! Applies the `--label` flags that have changed since the node first registered. From cluster version 23, its
+//! registration does that.
 
 use crate::Components;
 use headwater_node_admin_api::values;

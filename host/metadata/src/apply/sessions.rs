@@ -39,7 +39,7 @@ pub(super) fn register(state: &mut State, index: u64, register: &Register) -> Co
 
     if register.added.renews_offsets && state.version >= V23 {
         // The salt takes the other half of the nonce.
-        state.renew_offsets_on_open((register.nonce >> 64) as u32);
+        state.renew_offsets((register.nonce >> 64) as u32);
     }
 
     let info = register.info.clone();
@@ -58,7 +58,9 @@ pub(super) fn register(state: &mut State, index: u64, register: &Register) -> Co
     let nonce = register.nonce;
     let live = Live { session, nonce, info, registered_index: index, registration, leaving: false, added };
     let live = Some(Arc::new(live));
-    state.put_node(Node { id: session.node, highest: session.epoch, live, slots, labels, draining });
+    let mut node = Node { id: session.node, highest: session.epoch, live, slots, labels, draining };
+    state.apply_changed_flags(index, &mut node, &register.info);
+    state.put_node(node);
     state.live.insert(session, Progress::default());
     state.choose_salt();
     Ok(Done::Applied(Answer::Done))
@@ -103,6 +105,17 @@ pub(super) fn evict(state: &mut State, index: u64, session: Session, why: Retire
     Ok(Done::Applied(Answer::Done))
 }
 
+/// Evicts a session that has missed its heartbeats.
+pub(super) fn evict_silent(state: &mut State, index: u64, session: Session) -> CommandResult {
+    let is_leaving = state.sessions().any(|live| live.session == session && live.leaving);
+    let done = evict(state, index, session, RetiredBy::Silent)?;
+
+    if state.version >= V23 && !is_leaving && matches!(done, Done::Applied(_)) {
+        state.retired.modify(&session, |retired| retired.added.crashed = true);
+    }
+    Ok(done)
+}
+
 /// Ends the registered session of a node.
 fn retire(state: &mut State, index: u64, node: NodeId, why: RetiredBy) {
     let Some(mut node) = state.node(node).cloned() else {
@@ -113,6 +126,7 @@ fn retire(state: &mut State, index: u64, node: NodeId, why: RetiredBy) {
     };
 
     let session = live.session;
+    state.keep_flags(node.id, &live.info);
     state.loads.remove(&node.id);
     state.addresses.remove(&node.id);
     let progress = state.live.remove(&session).unwrap_or_default();
@@ -130,6 +144,7 @@ fn retire(state: &mut State, index: u64, node: NodeId, why: RetiredBy) {
         progress,
         lost: Vec::new(),
         unexplained: false,
+        added: RetiredExtension::default(),
     });
 }
 

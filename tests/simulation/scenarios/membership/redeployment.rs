@@ -142,3 +142,36 @@ fn a_changed_label_flag_applies_and_an_unchanged_one_undoes_no_command() {
         Ok(())
     });
 }
+
+#[test]
+fn changed_slots_and_omitted_labels_apply_and_undo_no_command() {
+    scenario(async |cluster| {
+        let restart = async |cluster: &mut Cluster, slots, labels: &str| {
+            let mut config = cluster.config(3);
+            config.node.slots = slots;
+            let labels = labels.split(',').filter_map(|label| label.split_once('='));
+            config.node.label = vec![labels.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()];
+            cluster.stop(3).await;
+            cluster.try_start(config).await?;
+            cluster.wait_until_serving(3).await;
+
+            let node = cluster.api(3).node(3).await?;
+            anyhow::ensure!(node["own_slots"] == slots, "{node}");
+            anyhow::Ok(format!("{} {}", node["slots"], node["labels"]))
+        };
+        cluster.start_three(5).await?;
+        assert_eq!(restart(cluster, 0, "a=1,b=1").await?, r#"0 {"a":"1","b":"1"}"#);
+        assert_eq!(restart(cluster, 1, "a=1").await?, r#"1 {"a":"1"}"#);
+        assert_eq!(restart(cluster, 4, "a=1").await?, r#"4 {"a":"1"}"#);
+
+        cluster.command(1, &["slots", "3", "8"]).await?;
+        cluster.command(1, &["label", "3", "a=2", "c=3"]).await?;
+        assert_eq!(restart(cluster, 4, "a=1").await?, r#"8 {"a":"2","c":"3"}"#);
+        assert_eq!(restart(cluster, 1, "").await?, r#"8 {"a":"2","c":"3"}"#);
+        assert_eq!(restart(cluster, 2, "").await?, r#"2 {"a":"2","c":"3"}"#);
+
+        cluster.stop(3).await;
+        assert_eq!(cluster.api(1).node(3).await?["own_slots"], 2);
+        Ok(())
+    });
+}
