@@ -23,7 +23,6 @@ pub use classes::{
 };
 pub(crate) use classes::{RequestClasses, Routed, ShadowClasses};
 pub(crate) use pool::Pool;
-pub(crate) use recent::RecentFaults;
 pub use replay::RouteReplay;
 pub(crate) use request::{RequestData, check_headers};
 pub use request::{RequestSource, RouteRequest, normalize_host};

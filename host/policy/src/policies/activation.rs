@@ -2,7 +2,7 @@
 
 use super::{NotReady, Policies, PolicyEntry};
 use crate::engine::Limits;
-use crate::routing::{ClassFilter, ClassReport, Pool, RecentFaults, RouteReplay, ShadowVerdict};
+use crate::routing::{ClassFilter, ClassReport, Pool, RouteReplay, ShadowVerdict};
 use crate::rules::{RouteScope, route_scopes};
 use crate::shadow::Shadow;
 use headwater_node_metadata::decision::{Config, Settings};
@@ -14,7 +14,6 @@ pub(crate) struct Activation {
     pub entry: Arc<PolicyEntry>,
     pub settings: Settings,
     pub routing: Pool,
-    pub recent_faults: RecentFaults,
     /// Set if the policy is `rules`, and has routes.
     pub routes: Option<Vec<RouteScope>>,
 }
@@ -58,8 +57,7 @@ impl Policies {
             trial.flatten().map(|trial| route_scopes(&trial, &settings.config)).filter(|it| !it.is_empty());
 
         let settings = settings.clone();
-        let recent_faults = RecentFaults::default();
-        self.active.store(Some(Arc::new(Activation { entry, settings, routing, recent_faults, routes })));
+        self.active.store(Some(Arc::new(Activation { entry, settings, routing, routes })));
         self.requests.policy_changed();
         Ok(())
     }

@@ -60,7 +60,7 @@ impl Policies {
         let is_pure = active.settings.can_refuse || digest.is_default_policy();
         let replay_or_call = || {
             let now = self.options.clock.monotonic();
-            active.recent_faults.replay(input, pool.program(), now).map_or_else(call, Err)
+            pool.recent_faults.replay(input, pool.program(), now).map_or_else(call, Err)
         };
         let use_cache = is_pure && input.memory == Memory::Kept;
         let result = if use_cache { pool.cached(input, replay_or_call) } else { call() };
@@ -160,7 +160,7 @@ impl Policies {
         let program = active.routing.program();
         let now = self.options.clock.monotonic();
         let depends_on_input = matches!(fault.cause, Cause::Trap | Cause::Fuel | Cause::Nonsense);
-        if !depends_on_input || !active.recent_faults.record(input, program, fault, now) {
+        if !depends_on_input || !active.routing.recent_faults.record(input, program, fault, now) {
             return;
         }
         self.record_failure(active.entry.digest, fault, || {

@@ -5,6 +5,7 @@
 //! requests do not pay for it. Its first timely success resumes it.
 
 use super::cache::{Cache, Key};
+use super::recent::RecentFaults;
 use super::request::header_bytes;
 use super::{Action, Memory, RouteRequest, call};
 use crate::counters::{Cause, Counters};
@@ -42,6 +43,7 @@ pub(crate) struct Pool {
     time: TimeBudget,
     /// Consecutive faults, including the requests skipped while suspended.
     faults: AtomicU32,
+    pub(super) recent_faults: RecentFaults,
 }
 
 impl Pool {
@@ -53,6 +55,7 @@ impl Pool {
             limits,
             time: TimeBudget::new(),
             faults: AtomicU32::new(0),
+            recent_faults: RecentFaults::default(),
         }
     }
 
@@ -122,10 +125,28 @@ impl Pool {
         result
     }
 
-    /// Calls the policy, regardless of earlier faults.
+    /// Calls the policy, even if it is suspended.
+    ///
+    /// A used instance may fail because of its earlier calls, by a leak or a garbage collection. The call is then
+    /// repeated on a fresh one, unless its input is known to fail there too.
     pub(super) fn invoke(&self, counters: &Counters, input: RouteRequest<'_>) -> Result<Action, Fault> {
-        let pooled = if input.memory == Memory::Kept { self.warm.pop() } else { None };
-        let mut warm = pooled.map_or_else(|| self.instantiate(counters), Ok)?;
+        if input.memory == Memory::Kept
+            && let Some(used) = self.warm.pop()
+        {
+            let result = self.invoke_on(used, counters, input);
+            if result.is_ok() || self.recent_faults.has_failed(input, &self.program) {
+                return result;
+            }
+        }
+        self.invoke_on(self.instantiate(counters)?, counters, input)
+    }
+
+    fn invoke_on(
+        &self,
+        mut warm: Box<Warm>,
+        counters: &Counters,
+        input: RouteRequest<'_>,
+    ) -> Result<Action, Fault> {
         match self.call_metered(&mut warm, input) {
             Ok(action) => {
                 // A full pool drops the instance.

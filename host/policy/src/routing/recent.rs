@@ -1,8 +1,7 @@
 //! The inputs on which routing failed recently.
 //!
 //! A trap costs an instance, and the next one has to load the configuration. So an input that keeps failing is
-//! called only once per second, and gets the same fault in between. The first failure is not replayed, because it
-//! may come from the state of one instance, such as leaked memory.
+//! called only once per second, and gets the same fault in between.
 
 use super::{Operation, Ownership, RequestData, RouteRequest};
 use crate::counters::Cause;
@@ -30,27 +29,30 @@ impl Input {
 struct Entry {
     input: Input,
     fault: Fault,
-    /// Monotonic. Zero after the first failure.
+    /// Monotonic.
     replay_until: Duration,
 }
 
 /// The failed inputs of one activation, oldest first.
 #[derive(Default)]
-pub(crate) struct RecentFaults(RwLock<VecDeque<Entry>>);
+pub(super) struct RecentFaults(RwLock<VecDeque<Entry>>);
 
 impl RecentFaults {
     /// The fault to return instead of calling the policy.
     pub(super) fn replay(&self, input: RouteRequest<'_>, program: &Program, now: Duration) -> Option<Fault> {
         let entries = self.0.read();
-        // The latest entry is the last to expire, unless it is a first failure.
-        entries
-            .iter()
-            .rfind(|entry| !entry.replay_until.is_zero())
-            .filter(|entry| now < entry.replay_until)?;
+        // The latest entry is the last to expire.
+        entries.back().filter(|entry| now < entry.replay_until)?;
         let input = Input::capture(input, program);
         let entry = entries.iter().rfind(|entry| now < entry.replay_until && entry.input == input)?;
         // Whether a result names a valid node depends on the cluster.
         (entry.fault.cause != Cause::Nonsense).then(|| entry.fault.clone())
+    }
+
+    /// Whether a call with this input has failed in a way that no fresh instance prevents.
+    pub(super) fn has_failed(&self, input: RouteRequest<'_>, program: &Program) -> bool {
+        let input = Input::capture(input, program);
+        self.0.read().iter().any(|entry| entry.input == input && entry.fault.cause != Cause::Nonsense)
     }
 
     /// Records a fault. Returns false if it only repeats one of the last second.
@@ -65,15 +67,14 @@ impl RecentFaults {
         let mut entries = self.0.write();
         let position = entries.iter().rposition(|entry| entry.input == input);
         let earlier = position.map(|position| &entries[position]).filter(|entry| entry.fault == *fault);
-        let replay_until = match earlier {
-            Some(entry) if now < entry.replay_until => return false,
-            Some(_) => now + REPLAY_TIME,
-            None => Duration::ZERO,
-        };
+        if earlier.is_some_and(|entry| now < entry.replay_until) {
+            return false;
+        }
+
         if let Some(position) = position.or((entries.len() == MAX_INPUTS).then_some(0)) {
             entries.remove(position);
         }
-        entries.push_back(Entry { input, fault: fault.clone(), replay_until });
+        entries.push_back(Entry { input, fault: fault.clone(), replay_until: now + REPLAY_TIME });
         true
     }
 }
