@@ -7,7 +7,7 @@ use headwater_node_policy::{
     ClassDecision, ClassKey, ClassReport, RequestClass, RouteVerdict, SampledRequest,
 };
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How many requests with a header are searched for one that needs it.
@@ -43,12 +43,13 @@ pub(super) fn requests<'a>(reports: &'a PerNode<ClassReport>, gaps: &mut Vec<Str
     requests
 }
 
-/// For each name and client, the last admitted request and the rejections that still stand. The latest come first.
+/// For each name and client, the admitted requests that differ in their headers, and the rejections that still stand. The latest come first.
 fn of_class<'a>(node: NodeId, report: &'a ClassReport, class: &'a RequestClass) -> Vec<Recorded<'a>> {
     let mut decisions = Vec::from_iter(&class.decisions);
     decisions.sort_by_key(|decision| Reverse((decision.last, report.is_current(decision))));
 
-    let mut seen = BTreeSet::new();
+    let mut admitted = BTreeMap::<_, Vec<&SampledRequest>>::new();
+    let mut rejected = BTreeSet::new();
     let mut requests = Vec::new();
     for decision in decisions {
         let ClassDecision { verdict, example: request, .. } = decision;
@@ -57,8 +58,14 @@ fn of_class<'a>(node: NodeId, report: &'a ClassReport, class: &'a RequestClass) 
         let recorded = Recorded { node, class: &class.key, request, verdict, age, is_recent };
 
         let target = (request.path(), request.client());
-        let is_lifted = !report.is_current(decision) && seen.contains(&(target, None));
-        if !is_lifted && seen.insert((target, recorded.rejection())) {
+        let admitted = admitted.entry(target).or_default();
+        if verdict.is_rejection() {
+            let is_lifted = !report.is_current(decision) && !admitted.is_empty();
+            if !is_lifted && rejected.insert((target, verdict)) {
+                requests.push(recorded);
+            }
+        } else if admitted.iter().all(|later| !later.is_like(request)) {
+            admitted.push(request);
             requests.push(recorded);
         }
     }

@@ -32,6 +32,16 @@ pub struct SampledRequest {
     pub(super) known_headers: Vec<String>,
 }
 
+/// How the host and the headers of a request compare with those of a recorded one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Likeness {
+    Equal,
+    /// It has the same headers, but another value or host.
+    OtherValues,
+    /// Only one of them has some header.
+    OtherHeaders,
+}
+
 impl SampledRequest {
     /// Copies a request with the named headers.
     pub(super) fn capture(
@@ -135,6 +145,36 @@ impl SampledRequest {
             Ownership::Placed(owner) | Ownership::Opened(owner) | Ownership::Closed(owner) => owner == node,
             Ownership::Transferring { source, target } => source == node || target == node,
         }
+    }
+
+    /// The names of the headers that it has.
+    pub fn header_names(&self) -> impl Iterator<Item = &str> {
+        self.data.headers.keys().map(String::as_str)
+    }
+
+    /// Whether both have the same host, and agree on the headers that were recorded with both.
+    pub fn is_like(&self, other: &SampledRequest) -> bool {
+        self.compare_recorded(other) == Likeness::Equal
+    }
+
+    pub(super) fn compare_recorded(&self, other: &SampledRequest) -> Likeness {
+        self.compare(&other.data, |name| other.known_headers.contains(name))
+    }
+
+    /// `is_known` tells whether `other` would have a header if its client had sent it.
+    pub(super) fn compare(&self, other: &dyn RequestSource, is_known: impl Fn(&String) -> bool) -> Likeness {
+        let mut likeness = if other.host() == self.host() { Likeness::Equal } else { Likeness::OtherValues };
+        for name in self.known_headers.iter().filter(|name| is_known(name)) {
+            let mine = self.header(name);
+            let theirs = other.header(name);
+            if mine.is_some() != theirs.is_some() {
+                return Likeness::OtherHeaders;
+            }
+            if mine != theirs.as_deref() {
+                likeness = Likeness::OtherValues;
+            }
+        }
+        likeness
     }
 
     /// An estimate of its memory.

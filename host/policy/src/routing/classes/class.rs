@@ -1,6 +1,7 @@
 //! A class of requests, and the policy's decisions on it. Sent between nodes, so the field order is fixed.
 
 use super::{Names, Network};
+use crate::routing::sample::Likeness;
 use crate::routing::{Action, Decision, Operation, SampledRequest};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -8,7 +9,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 /// A policy may give each request another reason.
-const MAX_DECISIONS: usize = 6;
+const MAX_VERDICTS: usize = 6;
+/// The decisions of one verdict, whose examples differ in their headers or hosts.
+const MAX_EXAMPLES: usize = 8;
+/// Those of them that have the same headers. A header may have another value in each request.
+const MAX_VALUES: usize = 3;
 /// What the allocator and the table's index add to a class.
 const OVERHEAD_BYTES: usize = 64;
 
@@ -33,7 +38,7 @@ pub struct ClassKey {
     pub clients: Option<Network>,
 }
 
-/// The requests of a class that got one verdict.
+/// The requests of a class that got one verdict. Admitted ones also have like headers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ClassDecision<V = RouteVerdict> {
     /// What the policy decided.
@@ -53,6 +58,10 @@ pub struct ClassDecision<V = RouteVerdict> {
 pub trait Verdict: Clone + PartialEq {
     /// Whether it makes room for other verdicts, even older ones.
     fn is_displaced_first(&self) -> bool;
+    /// Whether requests with other headers get decisions of their own, for a rehearsal to try.
+    fn tells_headers_apart(&self) -> bool {
+        false
+    }
     /// The length of its texts.
     fn text_bytes(&self) -> usize;
 }
@@ -73,9 +82,41 @@ pub enum RouteVerdict {
 }
 
 impl<V: Verdict> RequestClass<V> {
-    /// Adds to the decision with the same verdict, if there is one. Otherwise it may displace the oldest rejection.
+    /// The position of the decision that counts a request, unless it needs a new one. `compare` compares the request
+    /// with an example.
+    pub(super) fn find(&self, verdict: &V, compare: impl Fn(&SampledRequest) -> Likeness) -> Option<usize> {
+        let mut examples = 0;
+        let mut values = 0;
+        let mut last = None;
+        let mut last_with_same_headers = None;
+        for (position, decision) in self.decisions.iter().enumerate() {
+            if decision.verdict != *verdict {
+                continue;
+            }
+
+            let likeness =
+                if verdict.tells_headers_apart() { compare(&decision.example) } else { Likeness::Equal };
+            match likeness {
+                Likeness::Equal => return Some(position),
+                Likeness::OtherValues => {
+                    values += 1;
+                    last_with_same_headers = Some(position);
+                }
+                Likeness::OtherHeaders => {}
+            }
+            examples += 1;
+            last = Some(position);
+        }
+
+        if values >= MAX_VALUES || examples >= MAX_EXAMPLES { last_with_same_headers.or(last) } else { None }
+    }
+
+    /// Adds to the decision that counts such requests, if there is one. Otherwise it may displace the oldest rejection.
     pub(super) fn add(&mut self, mut decision: ClassDecision<V>) {
-        if let Some(same) = self.decisions.iter_mut().find(|it| it.verdict == decision.verdict) {
+        if let Some(position) =
+            self.find(&decision.verdict, |example| example.compare_recorded(&decision.example))
+        {
+            let same = &mut self.decisions[position];
             if (decision.last, decision.activation) > (same.last, same.activation) {
                 std::mem::swap(same, &mut decision);
             }
@@ -85,10 +126,17 @@ impl<V: Verdict> RequestClass<V> {
 
         self.decisions.reserve_exact(1);
         self.decisions.push(decision);
-        if self.decisions.len() > MAX_DECISIONS {
+        while self.count_verdicts() > MAX_VERDICTS {
             self.decisions.sort_by_key(|it| (!it.verdict.is_displaced_first(), it.last));
             self.decisions.remove(0);
         }
+    }
+
+    fn count_verdicts(&self) -> usize {
+        let is_first = |(position, decision): &(usize, &ClassDecision<V>)| {
+            self.decisions[..*position].iter().all(|earlier| earlier.verdict != decision.verdict)
+        };
+        self.decisions.iter().enumerate().filter(is_first).count()
     }
 
     /// An estimate of its memory.
@@ -165,6 +213,10 @@ impl RouteVerdict {
 impl Verdict for RouteVerdict {
     fn is_displaced_first(&self) -> bool {
         self.is_rejection()
+    }
+
+    fn tells_headers_apart(&self) -> bool {
+        !self.is_rejection()
     }
 
     fn text_bytes(&self) -> usize {

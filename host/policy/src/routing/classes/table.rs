@@ -21,6 +21,8 @@ pub(super) struct Identity<'a> {
     operation: Operation,
     name: &'a str,
     client: Option<IpAddr>,
+    /// Its host and headers only select a decision within the class.
+    request: &'a dyn RequestSource,
     /// A collision would only count a request in another class.
     pub fingerprint: u64,
 }
@@ -31,7 +33,7 @@ impl<'a> Identity<'a> {
         let client = request.client();
         let fingerprint =
             BuildHasherDefault::<DefaultHasher>::new().hash_one((name, operation as u8, client));
-        Identity { operation, name, client, fingerprint }
+        Identity { operation, name, client, request, fingerprint }
     }
 }
 
@@ -70,7 +72,8 @@ impl<V: Verdict> Table<V> {
 
         let activation = self.activation;
         let class = &mut self.classes[position];
-        if let Some(decision) = class.decisions.iter_mut().find(|decision| decision.verdict == *verdict)
+        let found = class.find(verdict, |example| example.compare(identity.request, |_| true));
+        if let Some(decision) = found.map(|position| &mut class.decisions[position])
             && decision.activation == activation
             && now < decision.example_time + EXAMPLE_SECONDS
         {

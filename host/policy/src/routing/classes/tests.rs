@@ -193,3 +193,20 @@ fn a_sample_of_long_requests_stays_within_its_memory() {
     let bytes: usize = table.records.lock().slots.decisions().map(ClassDecision::heap_bytes).sum();
     assert!((slots::MAX_BYTES * 9 / 10..=slots::MAX_BYTES).contains(&bytes), "{bytes}");
 }
+
+#[test]
+fn a_class_keeps_a_request_without_a_header_among_many_values() {
+    let table = RequestClasses::new(Duration::ZERO);
+    let plain = request("/a", "10.0.0.1");
+    for now in 0..100 {
+        let mut keyed = plain.clone();
+        keyed.headers.insert("x-key".to_owned(), now.to_string());
+        record(&table, now, Operation::Append, if now == 5 { &plain } else { &keyed }, &SERVE);
+    }
+
+    let report = report(&table, 100);
+    let decisions = &report.classes[0].decisions;
+    let have_header = decisions.iter().map(|decision| decision.example.header("x-key").is_some());
+    assert_eq!(Vec::from_iter(have_header), [true, true, true, false]);
+    assert_eq!(total(&report), 100);
+}
