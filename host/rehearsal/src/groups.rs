@@ -2,14 +2,13 @@
 
 use super::recorded::Recorded;
 use headwater_node_admin_api::routes::{describe_operation, describe_requests, last_seen};
+use headwater_node_admin_api::stream_groups::{first_segment, shared_directory};
 use headwater_node_metadata::NodeId;
 use headwater_node_policy::{ClassKey, Network, Operation};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 const MAX_LINES: usize = 20;
-const MAX_NAMED_STREAMS: usize = 3;
 
 /// What the new policy does to some requests.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,7 +81,7 @@ impl Groups {
         for ((effect, operation, ..), Part { class, age, reason }) in self.0 {
             let name = class.names.to_string();
             let subnet = class.clients.map(Network::subnet);
-            let key = GroupKey { first_segment: first_segment(&name), subnet, operation, effect };
+            let key = GroupKey { first_segment: first_segment(&name).to_owned(), subnet, operation, effect };
 
             let first = || Group { name: name.clone(), clients: class.clients, age, reason };
             let group = groups.entry(key).or_insert_with(first);
@@ -123,18 +122,6 @@ pub(super) fn limit_lines(mut lines: Vec<String>, verb: &str) -> Vec<String> {
     lines
 }
 
-/// Such as ``19 streams below `/audit/` (`/audit/1`, `/audit/2`, `/audit/3`, ...)``.
-pub(super) fn describe_streams(names: &BTreeSet<Arc<str>>) -> String {
-    let mut listed = Vec::from_iter(names.iter().take(MAX_NAMED_STREAMS).map(|name| format!("`{name}`")));
-    let (Some(first), Some(last)) = (names.first(), names.last()) else { return String::new() };
-    if first == last {
-        return listed.concat();
-    }
-
-    listed.extend((names.len() > MAX_NAMED_STREAMS).then(|| "...".to_owned()));
-    format!("{} streams below `{}` ({})", names.len(), shared_directory(first, last), listed.join(", "))
-}
-
 /// Such as `appends to, creates of and deletes of`.
 pub(super) fn describe_operations(operations: &BTreeSet<&'static str>) -> String {
     if operations.len() == Operation::ALL.len() {
@@ -151,14 +138,4 @@ pub(super) fn describe_operations(operations: &BTreeSet<&'static str>) -> String
 pub(super) fn describe_nodes(ids: &BTreeSet<NodeId>) -> String {
     let noun = if ids.len() == 1 { "node" } else { "nodes" };
     format!("{noun} {}", Vec::from_iter(ids.iter().map(NodeId::to_string)).join(", "))
-}
-
-/// Such as `/billing/` of `/billing/a`.
-pub(super) fn first_segment(name: &str) -> String {
-    name.split_inclusive('/').take(2).collect()
-}
-
-pub(super) fn shared_directory(first: &str, second: &str) -> String {
-    let pairs = first.split_inclusive('/').zip(second.split_inclusive('/'));
-    pairs.take_while(|(mine, theirs)| mine == theirs).map(|(segment, _)| segment).collect()
 }

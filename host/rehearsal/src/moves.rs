@@ -1,6 +1,7 @@
 //! Sums up the streams that a policy would place on other nodes, by the widest prefix that differs as a whole.
 
-use super::groups::{describe_nodes, shared_directory};
+use super::groups::describe_nodes;
+use headwater_node_admin_api::stream_groups::shared_directory;
 use headwater_node_metadata::NodeId;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

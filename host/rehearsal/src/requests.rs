@@ -10,6 +10,7 @@ use super::senders::Senders;
 use super::stream_requests::{self, Difference};
 use super::{Findings, hash};
 use headwater_node_admin_api::rehearsal::{RegressionKind, SampleCursor};
+use headwater_node_admin_api::stream_groups;
 use headwater_node_control::routes;
 use headwater_node_metadata::{NodeId, View};
 use headwater_node_peer::PerNode;
@@ -117,7 +118,8 @@ impl Item<'_> {
     fn key(&self) -> u64 {
         match self {
             Item::Recorded(it) => {
-                hash((it.node.0, ClassKey::of(it.request), it.rejection().map(ToString::to_string)))
+                let headers = Vec::from_iter(it.request.header_names());
+                hash((it.node.0, ClassKey::of(it.request), headers, it.rejection().map(ToString::to_string)))
             }
             Item::MadeUp(it) => hash((ClassKey::of(&it.request), it.verdict.is_rejection())),
             Item::Stream(case) => hash(&case.stream.name),
@@ -133,7 +135,7 @@ impl<'a> Report<'a> {
         recorded: Recorded<'a>,
         findings: &mut Findings,
     ) {
-        // A class keeps one example, but its other requests may differ in a header.
+        // The client may also send requests that differ in a header.
         for sender in senders.toggle_headers(recorded.request) {
             self.differences.extend(stream_requests::try_request(
                 routers,
@@ -214,15 +216,14 @@ impl<'a> Report<'a> {
 
         findings.lockouts = self.lockouts.lines("breaks");
         findings.changes.details = self.details.lines("changes");
-        findings.lifted = [
-            self.admitted.lines("admits"),
-            made_up::lines(lifted_routes, &[]),
-            stream_requests::lines(&lifts),
-        ]
-        .concat();
+        findings.lifted = [self.admitted.lines("admits"), made_up::lines(lifted_routes, &[])].concat();
+        for group in stream_requests::groups(&lifts).into_iter().chain(stream_requests::groups(&differences))
+        {
+            stream_groups::add(&mut findings.stream_groups, group);
+        }
 
         let suspected = made_up::lines(suspicions, &self.confirmed);
-        let warnings = [self.older.lines("breaks"), suspected, stream_requests::lines(&differences)].concat();
+        let warnings = [self.older.lines("breaks"), suspected].concat();
         findings.warnings = warnings.iter().map(|line| format!("the policy {line}")).collect();
     }
 

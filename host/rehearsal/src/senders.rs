@@ -1,10 +1,10 @@
 //! Makes up the addresses, hosts and headers with which the requests for a stream are tried.
 
-use super::groups::first_segment;
 use super::hash;
 use super::recorded::Recorded;
 use super::router::{MADE_UP_VALUE, Routers};
 use super::sample::paths_in;
+use headwater_node_admin_api::stream_groups::first_segment;
 use headwater_node_metadata::canonical_prefix;
 use headwater_node_policy::rules::{RouteScope, network_edges, path_matches};
 use headwater_node_policy::{Operation, RouteReplay, SampledRequest};
@@ -159,7 +159,7 @@ impl Senders {
         let has_new_paths =
             self.tried_paths.insert(self.paths.iter().map(|path| path_matches(path, name)).collect());
         let has_room = self.tried_segments.len() < MAX_SEGMENTS;
-        let has_new_segment = has_room && self.tried_segments.insert(first_segment(name));
+        let has_new_segment = has_room && self.tried_segments.insert(first_segment(name).to_owned());
         has_new_paths || has_new_segment
     }
 }

@@ -1,13 +1,14 @@
 //! Tries every operation on the sampled streams, for the requests that nobody has sent yet.
 
-use super::groups::{Effect, describe_operations, describe_streams, first_segment, limit_lines};
+use super::groups::{Effect, describe_operations};
 use super::router::Routers;
 use super::sample::Case;
 use super::senders::Sender;
+use headwater_node_admin_api::rehearsal::RegressionKind;
+use headwater_node_admin_api::stream_groups::StreamGroup;
 use headwater_node_metadata::NodeId;
 use headwater_node_policy::{Operation, Ownership, SampledRequest};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 /// A made-up request whose admission would change.
 pub(super) struct Difference {
@@ -61,8 +62,8 @@ pub(super) fn try_request(
     })
 }
 
-/// Such as ``rejects deletes of 19 streams below `/audit/` (...), which work now: 403 kept``.
-pub(super) fn lines(differences: &[Difference]) -> Vec<String> {
+/// A group for each stream, effect and sender.
+pub(super) fn groups(differences: &[Difference]) -> Vec<StreamGroup> {
     let mut streams = BTreeMap::<_, (BTreeSet<&'static str>, &str)>::new();
     for Difference { effect, request, remark, reason } in differences {
         let (operations, _) =
@@ -70,16 +71,14 @@ pub(super) fn lines(differences: &[Difference]) -> Vec<String> {
         operations.insert(request.operation().as_str());
     }
 
-    let mut groups = BTreeMap::<_, (BTreeSet<Arc<str>>, &str)>::new();
-    for ((effect, name, remark), (operations, reason)) in streams {
-        let key = (effect, first_segment(name), operations, remark);
-        groups.entry(key).or_insert((BTreeSet::new(), reason)).0.insert(name.into());
-    }
-
-    let lines = groups.into_iter().map(|((effect, _, operations, remark), (names, reason))| {
-        let status = if *effect == Effect::Admits { "which are rejected now" } else { "which work now" };
-        let operations = describe_operations(&operations);
-        format!("{} {operations} {}{remark}, {status}: {reason}", effect.verb(), describe_streams(&names))
+    let groups = streams.into_iter().map(|((effect, name, remark), (operations, reason))| {
+        let (kind, status) = match effect {
+            Effect::Admits => (RegressionKind::Admitted, "which are rejected now"),
+            Effect::FailsOn => (RegressionKind::RouteFailed, "which work now"),
+            _ => (RegressionKind::Rejected, "which work now"),
+        };
+        let effect = format!("{} {}", effect.verb(), describe_operations(&operations));
+        StreamGroup::new(kind, effect, name, format!("{remark}, {status}"), reason.to_owned())
     });
-    limit_lines(lines.collect(), "changes")
+    groups.collect()
 }
