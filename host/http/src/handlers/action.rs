@@ -11,7 +11,7 @@ use crate::exchange::Exchange;
 use crate::forward::{Resends, forward};
 use crate::policy::PolicyInput;
 use crate::request::Sender;
-use crate::request::path::{RENEW, TRIM};
+use crate::request::path::TRIM;
 use crate::response;
 use crate::shared::Shared;
 use crate::target::Target;
@@ -32,7 +32,7 @@ enum Action {
     Renew,
 }
 
-/// `path` is [`TRIM`] or [`RENEW`].
+/// `path` is [`TRIM`] or `renew`.
 pub(crate) async fn handle(
     shared: &Arc<Shared>,
     input: PolicyInput<'_>,
