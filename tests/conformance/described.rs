@@ -692,6 +692,11 @@ fn admin_responses_match_the_document() {
             // When the nodes' states differ and none has a majority.
             "POST /admin/state 200",
             "POST /admin/state 404",
+            // When the cluster has the most tokens that it can store.
+            "POST /admin/tokens 409",
+            // Before cluster versions 15 and 23.
+            "POST /admin/nodes/{node}/readmit 409",
+            "POST /admin/pins/{pin} 409",
             // When the metadata log has stopped.
             "GET /health 503",
             // For a stream that lost part of its WAL.
@@ -743,34 +748,14 @@ fn unknown_admin_paths_and_methods_are_problems() {
 }
 
 async fn cover_blocked_upgrade(coverage: &mut AdminCoverage) -> Result<()> {
-    let cluster = headwater_harness::cluster!().nodes(2).env("HEADWATER_FAULTS", "raft.bootstrap.v14=error");
+    let cluster = headwater_harness::cluster!().nodes(2).env("HEADWATER_FAULTS", "raft.bootstrap.v21=error");
     let cluster = cluster.arg("--voters", "1").slow_eviction().prepare().await?;
     cluster.start_all().await?;
     cluster.node(2).kill().await?;
     let problem = coverage.call(cluster.node(1), 409, "POST", "/admin/upgrade/finalize", Value::Null).await?;
     ensure!(problem["detail"].to_string().contains("node 2 is unreachable"), "{problem}");
     let status = coverage.call(cluster.node(1), 200, "GET", "/admin/upgrade", Value::Null).await?;
-    ensure!(status["cluster_version"] == 14 && status["nodes"][1]["error"].is_string(), "{status}");
-    for path in ["/admin/top", "/admin/traffic/history"] {
-        coverage.call(cluster.node(1), 409, "GET", path, Value::Null).await?;
-    }
-    coverage.call(cluster.node(1), 409, "POST", "/admin/nodes/2/readmit", Value::Null).await?;
-    coverage.call(cluster.node(1), 409, "POST", "/admin/rebalance/auto", json!({ "enabled": true })).await?;
-    let request = json!({ "prefixes": ["/"], "allow": ["read"] });
-    coverage.call(cluster.node(1), 409, "POST", "/admin/tokens", request).await?;
-    coverage.call(cluster.node(1), 409, "DELETE", &filled("/admin/tokens/{token}"), Value::Null).await?;
-    coverage.call(cluster.node(1), 409, "POST", "/admin/defaults", json!({ "prefix": "/" })).await?;
-    coverage.call(cluster.node(1), 409, "DELETE", "/admin/defaults?prefix=/", Value::Null).await?;
-    coverage
-        .call(cluster.node(1), 409, "POST", "/admin/quotas", json!({ "prefix": "/", "bytes": 1 }))
-        .await?;
-    coverage.call(cluster.node(1), 409, "DELETE", "/admin/quotas?prefix=/", Value::Null).await?;
-    coverage.call(cluster.node(1), 409, "POST", "/admin/purge", json!({})).await?;
-    coverage.call(cluster.node(1), 409, "POST", "/admin/erasure", json!({ "deadline": "30d" })).await?;
-    for (method, path) in [("POST", "/admin/pins"), ("POST", "/admin/pins/1"), ("DELETE", "/admin/pins/1")] {
-        let problem = coverage.call(cluster.node(1), 409, method, path, Value::Null).await?;
-        ensure!(problem.to_string().contains("headwater upgrade finalize"), "{problem}");
-    }
+    ensure!(status["cluster_version"] == 22 && status["nodes"][1]["error"].is_string(), "{status}");
     Ok(())
 }
 

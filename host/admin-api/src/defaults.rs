@@ -24,11 +24,11 @@ pub struct DefaultsRequest {
     /// Maximum size of retained data in bytes. At least 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retain_bytes: Option<u64>,
-    /// Whether a stream is placed and opened when it is created. Requires cluster version 19.
+    /// Whether a stream is placed and opened when it is created.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub open_on_create: bool,
     /// The time without an append or a renewal after which a stream is closed as abandoned, such as `30s`. From one
-    /// second to 365 days. Requires cluster version 20.
+    /// second to 365 days.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub close_after: Option<String>,
 }

@@ -17,7 +17,7 @@ pub struct Explanation {
     pub stream: Stream,
     /// The decision behind its current owner or refusal. Null if none is recorded.
     pub chosen: Option<PlacementEvent>,
-    /// Up to 5 recent decisions, oldest first. Empty before cluster version 15.
+    /// Up to 5 recent decisions, oldest first.
     pub history: Vec<PlacementEvent>,
     /// What the active policy would decide now. Null while this node compiles it.
     pub now: Option<PlacementDecision>,

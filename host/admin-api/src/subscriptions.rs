@@ -39,7 +39,7 @@ pub struct Subscription {
     /// The data that its worker has not acknowledged.
     pub backlog: Backlog,
     /// The last failed delivery or expired wake, even if later ones succeeded. Only the node that saw it knows it,
-    /// until that node restarts. Null below cluster version 18.
+    /// until that node restarts.
     #[schema(required)]
     pub last_error: Option<LastError>,
 }

@@ -22,7 +22,7 @@ pub struct TailRequest {
     /// The offset at which the page ends. Defaults to the tail.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub before: Option<String>,
-    /// Includes up to 1 MiB of the message. Needs a `limit` of 1, and cluster version 18.
+    /// Includes up to 1 MiB of the message. Needs a `limit` of 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub whole: Option<bool>,
 }

@@ -10,7 +10,6 @@ pub struct TokenRequest {
     /// 1 to 32 path prefixes. They match whole segments.
     pub prefixes: Vec<String>,
     /// Permissions: `create`, `append`, `append-only`, `read`, `trim`, `delete`, `list` or `subscribe`.
-    /// `append-only` and `trim` require cluster version 16.
     pub allow: Vec<String>,
     /// A label of up to 256 bytes. It need not be unique.
     #[serde(skip_serializing_if = "Option::is_none")]

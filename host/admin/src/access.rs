@@ -2,31 +2,59 @@
 //! accepts local clients, except the proxies, pages and webhooks through which a remote party could reach it.
 
 use crate::Problem;
-use crate::body::RawBody;
+use crate::route::Effect;
 use crate::state::RouterState;
-use axum::body::Body;
-use axum::extract::{FromRequest, MatchedPath};
-use headwater_node_admin_api::rebalance::RebalanceRequest;
+use axum::extract::{Request, State};
+use axum::middleware::Next;
+use axum::response::Response;
+use headwater_node_admin_api::access::Role;
 use headwater_node_auth::local::{find_outsider, is_local_host};
 use headwater_node_auth::{Identity, Refusal};
 use headwater_node_http::ClientAddress;
 use headwater_node_protocol::fields;
 use headwater_node_protocol::forwarded::bare_host;
-use http::{HeaderMap, HeaderName, Method, Request, StatusCode, header};
+use http::{HeaderMap, HeaderName, StatusCode, header};
 use std::net::IpAddr;
 use subtle::ConstantTimeEq;
 
-/// The routes that take a POST, but change nothing and show no stream data.
-pub(crate) const DRY_RUNS: [&str; 3] = [
-    "/admin/policies/{policy}/preview",
-    "/admin/policies/{policy}/rehearse",
-    "/admin/policies/{policy}/simulate",
-];
+/// Middleware that adds the caller's [`Role`] to a request, or refuses it.
+pub(crate) async fn authenticate(
+    State(state): State<RouterState>,
+    mut request: Request,
+    next: Next,
+) -> Result<Response, Problem> {
+    let headers = request.headers();
+    let read_token = state.read_token.as_deref();
+    let role = match check(state.token.as_deref(), headers) {
+        Ok(()) => Role::Operator,
+        Err(_) if read_token.is_some() && check(read_token, headers).is_ok() => Role::Reader,
+        Err(problem) => {
+            let identity = fields::bearer(headers).map_or(Identity::MISSING, Identity::of_bearer);
+            return Err(refuse(&state, &request, identity, problem));
+        }
+    };
 
-const READ_ONLY: &str = "this token is read-only";
+    request.extensions_mut().insert(role);
+    Ok(next.run(request).await)
+}
+
+/// Fails with 403 unless the role permits the effect.
+pub(crate) fn authorize(
+    state: &RouterState,
+    role: &Role,
+    effect: Effect,
+    request: &Request,
+) -> Result<(), Problem> {
+    if *role == Role::Operator || effect.is_for_readers() {
+        return Ok(());
+    }
+
+    let problem = Problem::new(StatusCode::FORBIDDEN, "this token is read-only");
+    Err(refuse(state, request, Identity::ADMIN_READER, problem))
+}
 
 /// Fails with 401 unless the request is authorized, or with 403 if no token could authorize its proxy's client.
-pub(crate) fn check(token: Option<&str>, headers: &HeaderMap) -> Result<(), Problem> {
+fn check(token: Option<&str>, headers: &HeaderMap) -> Result<(), Problem> {
     let reject = |detail| Err(Problem::new(StatusCode::UNAUTHORIZED, detail));
     match token {
         Some(token) => {
@@ -56,52 +84,17 @@ pub(crate) fn check(token: Option<&str>, headers: &HeaderMap) -> Result<(), Prob
     }
 }
 
-/// Admits a GET or a dry run with the read-only token. Any other credential fails with `unauthorized`.
-pub(crate) async fn check_reader(
-    state: &RouterState,
-    request: &mut Request<Body>,
-    unauthorized: Problem,
-) -> Result<(), Problem> {
-    let token = state.read_token.as_deref();
-    if token.is_none() || check(token, request.headers()).is_err() {
-        return Err(unauthorized);
-    }
-
-    let route = request.extensions().get().map_or("", MatchedPath::as_str);
-    let only_reads = match *request.method() {
-        Method::GET => true,
-        Method::POST if route == "/admin/rebalance" => asks_for_dry_run(state, request).await,
-        Method::POST => DRY_RUNS.contains(&route),
-        _ => false,
-    };
-    only_reads.then_some(()).ok_or_else(|| Problem::new(StatusCode::FORBIDDEN, READ_ONLY))
-}
-
-/// Reads the body of a rebalance, and puts it back.
-async fn asks_for_dry_run(state: &RouterState, request: &mut Request<Body>) -> bool {
-    let unread = Request::new(std::mem::take(request.body_mut()));
-    let Ok(body) = RawBody::from_request(unread, state).await else { return false };
-
-    let is_dry_run = body.json().is_ok_and(|RebalanceRequest { dry_run }| dry_run);
-    *request.body_mut() = body.0.into();
-    is_dry_run
-}
-
-/// Describes, for the log, a request that has failed these checks.
-pub(crate) fn refusal<'a, B>(request: &'a Request<B>, problem: &Problem) -> Refusal<'a> {
-    let identity = match fields::bearer(request.headers()) {
-        _ if problem.detail() == READ_ONLY => Identity::ADMIN_READER,
-        Some(bearer) => Identity::of_bearer(bearer),
-        None => Identity::MISSING,
-    };
-
-    Refusal {
+/// Logs the refusal of a request, and returns its problem.
+fn refuse(state: &RouterState, request: &Request, identity: Identity, problem: Problem) -> Problem {
+    let refusal = Refusal {
         identity,
         cause: problem.detail().to_owned(),
         method: request.method(),
         path: request.uri().path(),
         client: request.extensions().get::<ClientAddress>().map(|client| client.0),
-    }
+    };
+    state.refusals.record(state.env.clock.monotonic(), &refusal);
+    problem
 }
 
 /// Detects a cross-origin request by `Origin`, and DNS rebinding by a `Host` that a third party could control.

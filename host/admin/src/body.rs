@@ -1,7 +1,7 @@
 //! Request bodies, with a size limit and a timeout, and JSON responses.
 
 use crate::Problem;
-use crate::audit::Arguments;
+use crate::audit::Audit;
 use crate::state::RouterState;
 use axum::body::HttpBody;
 use axum::extract::{FromRequest, Request};
@@ -9,12 +9,9 @@ use axum::response::IntoResponse;
 use bytes::{Bytes, BytesMut};
 use http::{HeaderValue, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::ser::Error;
-use serde::{Serialize, Serializer};
-use serde_json::Value;
-use serde_json::value::{RawValue, to_raw_value};
-use std::collections::BTreeMap;
+use serde_json::{Map, Value};
 
 /// A response body.
 pub type Body = Full<Bytes>;
@@ -28,6 +25,11 @@ const MAX_DRAIN_BYTES: usize = 8 * MAX_BODY_BYTES;
 pub(crate) struct RawBody(pub Bytes);
 
 impl RawBody {
+    /// Reads the body of a request, and leaves it empty.
+    pub(crate) async fn take(request: &mut Request, state: &RouterState) -> Result<RawBody, Problem> {
+        RawBody::from_request(Request::new(std::mem::take(request.body_mut())), state).await
+    }
+
     pub(crate) fn json<T: DeserializeOwned>(&self) -> Result<T, Problem> {
         serde_json::from_slice(headwater_node_protocol::json::strip_bom(&self.0))
             .map_err(|error| Problem::bad(format!("invalid JSON request body: {error}")))
@@ -81,13 +83,14 @@ impl<T: DeserializeOwned> FromRequest<RouterState> for Json<T> {
     type Rejection = Problem;
 
     async fn from_request(request: Request, state: &RouterState) -> Result<Self, Problem> {
-        let arguments = Arguments::of(request.extensions());
+        let audit = Audit::of(request.extensions());
         let body = RawBody::from_request(request, state).await?;
         let parsed = body.json()?;
 
-        if let Some(arguments) = arguments {
-            for (name, value) in body.json::<BTreeMap<String, Value>>().unwrap_or_default() {
-                arguments.add(&name, value);
+        if let Some(audit) = audit {
+            // serde also reads a struct from an array, which would hide the arguments from the log.
+            for (name, value) in body.json::<Map<String, Value>>()? {
+                audit.argument(&name, value);
             }
         }
         Ok(Self(parsed))
@@ -96,37 +99,9 @@ impl<T: DeserializeOwned> FromRequest<RouterState> for Json<T> {
 
 impl<T: Serialize> IntoResponse for Json<T> {
     fn into_response(self) -> axum::response::Response {
-        match encode(&self.0) {
+        match serde_json::to_vec(&self.0) {
             Ok(text) => json_response(text.into()),
             Err(error) => Problem::internal(format!("failed to encode response: {error}")).into_response(),
-        }
-    }
-}
-
-/// Encodes with sorted keys, so that the output does not depend on the order of fields. A `Value` would sort them
-/// too, but takes ten times the memory of the text.
-fn encode(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
-    let unsorted = to_raw_value(value)?;
-    let mut text = Vec::with_capacity(unsorted.get().len());
-    SortedKeys(&unsorted).serialize(&mut serde_json::Serializer::new(&mut text))?;
-    Ok(text)
-}
-
-/// Parses one level at a time.
-struct SortedKeys<'a>(&'a RawValue);
-
-impl Serialize for SortedKeys<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let text = self.0.get();
-        if text.starts_with('{') {
-            let members: BTreeMap<String, &RawValue> =
-                serde_json::from_str(text).map_err(S::Error::custom)?;
-            serializer.collect_map(members.into_iter().map(|(key, value)| (key, SortedKeys(value))))
-        } else if text.starts_with('[') {
-            let elements: Vec<&RawValue> = serde_json::from_str(text).map_err(S::Error::custom)?;
-            serializer.collect_seq(elements.into_iter().map(SortedKeys))
-        } else {
-            self.0.serialize(serializer)
         }
     }
 }
@@ -138,10 +113,4 @@ pub(crate) fn json_response<B>(body: B) -> Response<B> {
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
-}
-
-#[test]
-fn keys_are_sorted_at_every_level() {
-    let unsorted: &RawValue = serde_json::from_str(r#"{"b":[{"z":"{","a\"":1.5},[]],"a":null}"#).unwrap();
-    assert_eq!(encode(&unsorted).unwrap(), br#"{"a":null,"b":[{"a\"":1.5,"z":"{"},[]]}"#);
 }

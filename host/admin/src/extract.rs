@@ -2,7 +2,7 @@
 //!
 //! Unlike axum's `Path`, they do not percent-decode: `/a%2Fb` and `/a/b` are different streams.
 
-use crate::audit::{self, Arguments};
+use crate::audit::{Audit, Subject};
 use crate::state::RouterState;
 use crate::{AdminState, Problem};
 use axum::extract::{FromRequestParts, MatchedPath};
@@ -33,7 +33,7 @@ impl FromRequestParts<RouterState> for PathParam {
         let template = parts.extensions.get().map_or("", MatchedPath::as_str);
         let mut segments = template.split('/').zip(parts.uri.path().split('/'));
         let value = segments.find_map(|(pattern, value)| pattern.starts_with('{').then_some(value));
-        Ok(Self(audited(parts, value.unwrap_or_default())))
+        Ok(Self(value.unwrap_or_default().to_owned()))
     }
 }
 
@@ -45,7 +45,9 @@ impl FromRequestParts<RouterState> for TargetNode {
 
     async fn from_request_parts(parts: &mut Parts, state: &RouterState) -> Result<Self, Problem> {
         let PathParam(text) = PathParam::from_request_parts(parts, state).await?;
-        text.parse().map(|id| Self(NodeId(id))).map_err(|_| Problem::bad(format!("invalid node id `{text}`")))
+        let id = text.parse().map(NodeId).map_err(|_| Problem::bad(format!("invalid node id `{text}`")))?;
+        Audit::of(&parts.extensions).unwrap_or_default().subject(Subject::Node(id));
+        Ok(Self(id))
     }
 }
 
@@ -57,18 +59,8 @@ impl FromRequestParts<RouterState> for StreamName {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &RouterState) -> Result<Self, Problem> {
-        let name = parts.extensions.get::<Self>();
-        let name = name.ok_or_else(|| Problem::internal("route has no stream parameter"))?;
-        Ok(Self(audited(parts, &name.0)))
+        parts.extensions.get().cloned().ok_or_else(|| Problem::internal("route has no stream parameter"))
     }
-}
-
-/// Passes a path parameter to the audit record.
-fn audited(parts: &Parts, value: &str) -> String {
-    if let Some(arguments) = Arguments::of(&parts.extensions) {
-        arguments.add(audit::PATH, value);
-    }
-    value.to_owned()
 }
 
 /// Whether the request has `Prefer: return=minimal` (RFC 7240).
@@ -92,9 +84,9 @@ impl<T: FromStr<Err = String>> FromRequestParts<RouterState> for Query<T> {
         let text = parts.uri.query().unwrap_or_default();
         let query = text.parse().map_err(Problem::bad)?;
 
-        if let Some(arguments) = Arguments::of(&parts.extensions) {
+        if let Some(audit) = Audit::of(&parts.extensions) {
             for (name, value) in distinct_parameters(text).unwrap_or_default() {
-                arguments.add(&name, value);
+                audit.argument(&name, value);
             }
         }
         Ok(Self(query))

@@ -5,25 +5,21 @@
 use crate::Problem;
 use crate::body::RawBody;
 use crate::state::RouterState;
-use axum::extract::{FromRequest, Request, State};
-use axum::middleware::Next;
-use axum::response::Response;
+use axum::extract::Request;
 use headwater_node_admin_api::distinct_parameters;
 use headwater_node_http::ignored::{describe_condition, is_blank};
-use http::{HeaderMap, Method, StatusCode, header};
-use std::sync::Arc;
+use http::{HeaderMap, StatusCode, header};
 use utoipa::openapi::RefOr;
 use utoipa::openapi::path::{Operation, ParameterIn};
 
-/// What the handler of one method reads.
+/// What a handler reads.
 pub(crate) struct Inputs {
-    method: Method,
     parameters: Vec<String>,
     has_body: bool,
 }
 
 impl Inputs {
-    pub(crate) fn of(method: Method, operation: &Operation) -> Inputs {
+    pub(crate) fn of(operation: &Operation) -> Inputs {
         let mut parameters = Vec::new();
         for parameter in operation.parameters.iter().flatten() {
             if let RefOr::T(parameter) = parameter
@@ -32,7 +28,17 @@ impl Inputs {
                 parameters.push(parameter.name.clone());
             }
         }
-        Inputs { method, parameters, has_body: operation.request_body.is_some() }
+        Inputs { parameters, has_body: operation.request_body.is_some() }
+    }
+
+    pub(crate) async fn check(&self, request: &mut Request, state: &RouterState) -> Result<(), Problem> {
+        check_conditions(request.headers())?;
+        self.check_query(request.uri().query().unwrap_or_default())?;
+
+        if !self.has_body && !RawBody::take(request, state).await.is_ok_and(|body| is_blank(&body.0)) {
+            return Err(Problem::bad("this request takes no body; nothing was changed"));
+        }
+        Ok(())
     }
 
     fn check_query(&self, query: &str) -> Result<(), Problem> {
@@ -42,29 +48,6 @@ impl Inputs {
             None => Ok(()),
         }
     }
-}
-
-/// Middleware for the handlers of one path.
-pub(crate) async fn refuse(
-    State((state, operations)): State<(RouterState, Arc<[Inputs]>)>,
-    mut request: Request,
-    next: Next,
-) -> Result<Response, Problem> {
-    let inputs = operations.iter().find(|inputs| inputs.method == request.method());
-    let Some(inputs) = inputs.filter(|inputs| inputs.method != Method::GET) else {
-        return Ok(next.run(request).await);
-    };
-
-    check_conditions(request.headers())?;
-    inputs.check_query(request.uri().query().unwrap_or_default())?;
-
-    if !inputs.has_body {
-        let unread = Request::new(std::mem::take(request.body_mut()));
-        if !RawBody::from_request(unread, &state).await.is_ok_and(|body| is_blank(&body.0)) {
-            return Err(Problem::bad("this request takes no body; nothing was changed"));
-        }
-    }
-    Ok(next.run(request).await)
 }
 
 fn check_conditions(headers: &HeaderMap) -> Result<(), Problem> {

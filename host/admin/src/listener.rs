@@ -55,7 +55,7 @@ impl Settings {
             read_token: self.read_token.map(Arc::from),
             refusals: Arc::new(RefusalLog::new("refused an admin request")),
             reader_turn: Arc::default(),
-            last_poll: Arc::default(),
+            last_record: Arc::default(),
             client_timeout: self.client_timeout,
             node: Arc::default(),
             vote_gate: Arc::default(),

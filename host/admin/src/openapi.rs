@@ -1,5 +1,6 @@
 //! The parts of the OpenAPI document that operations share: path parameters, errors, headers and security.
 
+use crate::route::Effect;
 use headwater_node_admin_api::problem::ProblemDetails;
 use std::collections::BTreeMap;
 use utoipa::openapi::path::{Operation, Parameter, ParameterBuilder, ParameterIn};
@@ -97,25 +98,9 @@ error_responses! {
     503 Unavailable ["Retry-After"] "The node is starting or has no quorum. A retry may succeed.",
 }
 
-/// Completes the operations of the route table and encodes the document.
+/// Encodes the document with the operations of the route table.
 pub(crate) fn render(operations: OpenApi) -> String {
     let mut document = Preamble::openapi().merge_from(operations);
-    for (path, item) in &mut document.paths.paths {
-        for change in [&mut item.post, &mut item.put, &mut item.delete].into_iter().flatten() {
-            let responses = &mut change.responses.responses;
-            responses.extend(BadRequest::responses());
-            responses.extend(NotMatched::responses());
-            if !crate::access::DRY_RUNS.contains(&path.as_str()) {
-                responses.extend(Forbidden::responses());
-            }
-        }
-        let operations = [&mut item.get, &mut item.post, &mut item.put, &mut item.delete];
-        for operation in operations.into_iter().flatten() {
-            add_common_responses(operation);
-            disallow_null_body(operation);
-        }
-    }
-
     let components = document.components.get_or_insert_default();
     components.add_security_scheme("token", SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer)));
     components.responses = error_components();
@@ -137,8 +122,18 @@ pub(crate) fn render(operations: OpenApi) -> String {
 }
 
 /// Documents what the router and the body types add to every handler.
-fn add_common_responses(operation: &mut Operation) {
+pub(crate) fn complete(operation: &mut Operation, effect: Effect) {
+    disallow_null_body(operation);
+
     let responses = &mut operation.responses.responses;
+    if !matches!(effect, Effect::Reads) {
+        responses.extend(BadRequest::responses());
+        responses.extend(NotMatched::responses());
+    }
+    if !effect.is_for_readers() {
+        responses.extend(Forbidden::responses());
+    }
+
     for response in responses.values_mut() {
         if let RefOr::T(response) = response
             && response.content.contains_key("application/json")

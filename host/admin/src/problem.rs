@@ -77,8 +77,8 @@ impl Problem {
             status: self.status.as_u16(),
             detail: self.detail.clone(),
         };
-        let body = serde_json::to_value(details).expect("problem details are valid JSON");
-        let mut response = Response::new(Bytes::from(body.to_string()));
+        let body = serde_json::to_vec(&details).expect("problem details are valid JSON");
+        let mut response = Response::new(Bytes::from(body));
         *response.status_mut() = self.status;
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));

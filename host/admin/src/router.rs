@@ -1,28 +1,27 @@
 //! Builds the axum router from a route table.
 //!
-//! Requests are checked in this order: authorization (401, 403), startup (503), path (404), method (405), and inputs
-//! that a change would ignore (400, 412).
+//! Requests are checked in this order: the credential (401), its permission for the route (403), startup (503), path
+//! (404), method (405), and inputs that a change would ignore (400, 412).
 
 use crate::extract::StreamName;
-use crate::ignored::{self, Inputs};
+use crate::guard::{self, Guard};
+use crate::ignored::Inputs;
+use crate::route::Route;
 use crate::state::RouterState;
-use crate::{Problem, access, audit, quorum};
+use crate::{Problem, access, openapi};
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::middleware::{Next, from_fn_with_state};
-use axum::response::Response;
+use axum::middleware::from_fn_with_state;
 use axum::routing::{MethodRouter, any, any_service};
 use http::{Method, Uri};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tower::ServiceExt;
 use utoipa::openapi::OpenApi;
 use utoipa::openapi::path::Operation;
-use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
+use utoipa_axum::router::OpenApiRouter;
 
 const STREAMS: &str = "/admin/streams";
-
-/// The handlers of one path and their OpenAPI operations.
-type Route = UtoipaMethodRouter<RouterState>;
 
 /// All routes, grouped by how they are matched.
 pub(crate) struct RouteTable {
@@ -37,23 +36,35 @@ pub(crate) struct RouteTable {
     /// `POST /admin/streams/{stream}/ACTION`.
     pub stream_actions: Vec<Route>,
     /// Left out of the OpenAPI document.
-    pub undocumented: Vec<Router<RouterState>>,
+    pub undocumented: Vec<Route>,
 }
 
 impl RouteTable {
     pub(crate) fn into_openapi(self) -> OpenApi {
         let routes = [self.probes, self.resources, vec![self.stream], self.stream_actions];
-        routes.into_iter().flatten().fold(OpenApiRouter::default(), OpenApiRouter::routes).into_openapi()
+        let mut document = OpenApiRouter::default();
+        for mut route in routes.into_iter().flatten() {
+            let effect = route.declared.effect;
+            openapi::complete(operation(&mut route).1, effect);
+            document = document.routes(route.handler);
+        }
+        document.into_openapi()
     }
 
     pub(crate) fn into_router(self, state: &RouterState) -> Router {
-        let mut router = self.undocumented.into_iter().fold(Router::new(), Router::merge);
-        for route in self.resources {
-            let path = path(&route);
-            let allow = allowed_methods(&route);
-            let handlers = complete(route, allow, state);
+        let mut by_path = BTreeMap::<_, Vec<_>>::new();
+        for route in self.resources.into_iter().chain(self.undocumented) {
+            by_path.entry(path(&route)).or_default().push(route);
+        }
+
+        let mut router = Router::new();
+        for (path, mut routes) in by_path {
+            let methods = Vec::from_iter(routes.iter_mut().map(|route| operation(route).0.to_string()));
+            let handlers = serve(routes, methods.join(", "), state);
             // An empty last parameter is the handler's to reject, but axum would not match it.
-            if let Some((prefix, _)) = path.rsplit_once('{').filter(|_| path.ends_with('}')) {
+            if path.ends_with('}')
+                && let Some((prefix, _)) = path.rsplit_once('{')
+            {
                 router = router.route(prefix, handlers.clone());
             }
             router = router.route(&path, handlers);
@@ -64,13 +75,12 @@ impl RouteTable {
             .route(&format!("{STREAMS}/"), streams.clone())
             .route(&format!("{STREAMS}/{{*stream}}"), streams)
             .fallback(not_found)
-            .layer(from_fn_with_state(state.clone(), quorum::limit_wait))
-            .layer(from_fn_with_state(state.clone(), admit));
+            .layer(from_fn_with_state(state.clone(), access::authenticate));
 
         // A layer does not apply to routes that are added after it.
         for route in self.probes {
             let path = path(&route);
-            let (_, _, handlers) = route;
+            let (_, _, handlers) = route.handler;
             let probe = handlers.with_state::<()>(state.clone()).map_request(|mut request: Request| {
                 *request.method_mut() = Method::GET;
                 request
@@ -82,29 +92,10 @@ impl RouteTable {
     }
 }
 
-async fn admit(
-    State(state): State<RouterState>,
-    mut request: Request,
-    next: Next,
-) -> Result<Response, Problem> {
-    let mut is_dry_run_of_reader = false;
-    if let Err(unauthorized) = access::check(state.token.as_deref(), request.headers()) {
-        if let Err(problem) = access::check_reader(&state, &mut request, unauthorized).await {
-            state.refusals.record(state.env.clock.monotonic(), &access::refusal(&request, &problem));
-            return Err(problem);
-        }
-        is_dry_run_of_reader = request.method() != Method::GET;
-    }
-
-    state.node()?;
-    let _turn = if is_dry_run_of_reader { Some(state.reader_turn.lock().await) } else { None };
-    Ok(next.run(request).await)
-}
-
 /// Routes everything below `/admin/streams/`, because axum cannot match a suffix after a wildcard.
 fn stream_dispatcher(stream: Route, actions: Vec<Route>, state: &RouterState) -> MethodRouter<RouterState> {
     let service =
-        |route, allow: &str| complete(route, allow.to_owned(), state).with_state::<()>(state.clone());
+        |route, allow: &str| serve(vec![route], allow.to_owned(), state).with_state::<()>(state.clone());
     let prefix = path(&stream);
     let action = |route| (path(&route).split_off(prefix.len()), service(route, "GET, POST"));
     let actions: Arc<[_]> = actions.into_iter().map(action).collect();
@@ -124,49 +115,54 @@ fn stream_dispatcher(stream: Route, actions: Vec<Route>, state: &RouterState) ->
     })
 }
 
-fn path((_, paths, _): &Route) -> String {
-    assert_eq!(paths.paths.len(), 1, "the handlers of a route must share one path");
+fn path(route: &Route) -> String {
+    let (_, paths, _) = &route.handler;
     paths.paths.keys().cloned().collect()
 }
 
-/// The methods of a route, each with its operation.
-fn operations((_, paths, _): &Route) -> impl Iterator<Item = (Method, &Operation)> {
-    let methods = paths.paths.values().flat_map(|item| {
+fn operation(route: &mut Route) -> (Method, &mut Operation) {
+    let (_, paths, _) = &mut route.handler;
+    let methods = paths.paths.values_mut().flat_map(|item| {
         [
-            (Method::GET, &item.get),
-            (Method::POST, &item.post),
-            (Method::PUT, &item.put),
-            (Method::DELETE, &item.delete),
+            (Method::GET, &mut item.get),
+            (Method::POST, &mut item.post),
+            (Method::PUT, &mut item.put),
+            (Method::DELETE, &mut item.delete),
         ]
     });
-    methods.filter_map(|(method, operation)| Some((method, operation.as_ref()?)))
+    let mut operations = methods.filter_map(|(method, operation)| Some((method, operation.as_mut()?)));
+    let only = operations.next().expect("a route has a handler");
+    assert!(operations.next().is_none(), "each handler must declare its own effect");
+    only
 }
 
-/// The value of the `Allow` header.
-fn allowed_methods(route: &Route) -> String {
-    Vec::from_iter(operations(route).map(|(method, _)| method.to_string())).join(", ")
-}
-
-/// Adds the checks and the audit of changes to the handlers of a route, and rejects other methods.
-fn complete(route: Route, allow: String, state: &RouterState) -> MethodRouter<RouterState> {
-    let inputs: Arc<[_]> =
-        operations(&route).map(|(method, operation)| Inputs::of(method, operation)).collect();
-    let ids = operations(&route)
-        .map(|(method, operation)| (method, operation.operation_id.clone().unwrap_or_default()));
-    let audited = audit::Operations::new(&path(&route), ids);
-
-    let (_, _, handlers) = route;
-    let handlers = handlers.route_layer(from_fn_with_state((state.clone(), inputs), ignored::refuse));
-    let handlers = handlers.route_layer(from_fn_with_state((state.clone(), audited), audit::record));
-
-    let reject = |method: Method, uri: Uri| async move { Problem::method(&method, uri.path(), allow) };
+/// Serves the routes of one path, each behind its guard, and rejects other methods.
+fn serve(routes: Vec<Route>, allow: String, state: &RouterState) -> MethodRouter<RouterState> {
+    let reject = |State(state): State<RouterState>, method: Method, uri: Uri| async move {
+        state.node().err().unwrap_or_else(|| Problem::method(&method, uri.path(), allow))
+    };
     // By default axum serves HEAD with the GET handler and adds its own `Allow`, even to a 401. `any` omits it.
-    any(reject.clone()).head(reject).merge(handlers)
+    let mut handlers = any(reject.clone()).head(reject);
+
+    for mut route in routes {
+        let declared = route.declared;
+        let (_, operation) = operation(&mut route);
+        let guard = Guard {
+            state: state.clone(),
+            declared,
+            operation: operation.operation_id.clone().unwrap_or_default(),
+            inputs: Inputs::of(operation),
+        };
+        let (_, _, handler) = route.handler;
+        handlers = handlers.merge(handler.route_layer(from_fn_with_state(Arc::new(guard), guard::run)));
+    }
+    handlers
 }
 
-pub(crate) async fn not_found(uri: Uri) -> Problem {
-    match uri.path() {
-        path if path.starts_with("/admin") => Problem::absent(format!("unknown admin API path {path}")),
+async fn not_found(State(state): State<RouterState>, uri: Uri) -> Problem {
+    match (state.node(), uri.path()) {
+        (Err(starting), _) => starting,
+        (_, path) if path.starts_with("/admin") => Problem::absent(format!("unknown admin API path {path}")),
         _ => Problem::absent("the admin API is under /admin; streams are on the client listener"),
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::Problem;
 use crate::diagnosis::Diagnosis;
+use crate::dry_run::LastDryRun;
 use crate::events::EventLog;
 use crate::readiness::VoteGate;
 use arc_swap::ArcSwapOption;
@@ -39,6 +40,8 @@ pub struct AdminState {
     pub store_url: String,
     /// The node's lifecycle phase.
     pub phase: watch::Receiver<Phase>,
+    /// Makes a waiting node register.
+    pub session_demand: crate::SessionDemand,
     /// The streams of the current session, if there is one.
     pub streams: Arc<ArcSwapOption<Streams>>,
     /// RPCs to other nodes.
@@ -53,6 +56,8 @@ pub struct AdminState {
     pub certificates: Vec<Arc<Certificate>>,
     /// Finds the problems of this node and of the cluster.
     pub diagnosis: Arc<Diagnosis>,
+    /// The plan of a rebalance that may be confirmed.
+    pub last_dry_run: LastDryRun,
 }
 
 /// The listener's settings and its node. The listener starts first, so that probes work during startup.
@@ -60,13 +65,13 @@ pub struct AdminState {
 pub(crate) struct RouterState {
     pub env: Env,
     pub token: Option<Arc<str>>,
-    /// Permits only GET and dry runs.
+    /// Permits only routes that read or rehearse.
     pub read_token: Option<Arc<str>>,
     /// Dry runs with the read-only token take turns, so that an operator's change waits for at most one of them.
     pub reader_turn: Arc<tokio::sync::Mutex<()>>,
     pub refusals: Arc<RefusalLog>,
-    /// The audit record of the last request of a kind that clients repeat.
-    pub last_poll: Arc<Mutex<String>>,
+    /// The last change that was recorded, and when.
+    pub last_record: Arc<Mutex<(String, Duration)>>,
     pub client_timeout: Duration,
     /// Empty until Raft has started.
     pub node: Arc<ArcSwapOption<AdminState>>,

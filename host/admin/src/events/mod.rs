@@ -1,4 +1,4 @@
-//! Records recent changes of the cluster by comparing views, and the admin requests that `audit.rs` reports.
+//! Records recent changes of the cluster by comparing views, and the admin requests that `audit` reports.
 
 mod changes;
 

@@ -1,9 +1,9 @@
 //! Configures automatic rebalancing, and reports refused and misplaced streams.
 
+use crate::audit::Audit;
 use crate::body::Json;
 use crate::extract::LocalNode;
 use crate::metadata::{latest_view, propose};
-use crate::openapi::Conflict;
 use crate::{AdminState, Problem};
 use headwater_node_admin_api::balance::{
     AffectedStream, AffectedStreams, AutoRebalance, AutoRebalanceRequest, Balance, parse_budget,
@@ -14,19 +14,22 @@ use headwater_node_metadata::{self as model, Command, View};
 use headwater_node_peer::{BalanceReport, StreamSample};
 
 /// Turn automatic rebalancing on or off
-///
-/// Requires cluster version 15.
 #[utoipa::path(
     post,
     path = "/admin/rebalance/auto",
     operation_id = "setAutoRebalance",
     request_body = AutoRebalanceRequest,
-    responses((status = 200, body = AutoRebalance, description = "The new settings."), Conflict),
+    responses((status = 200, body = AutoRebalance, description = "The new settings.")),
 )]
 pub(crate) async fn set_auto(
     LocalNode(state): LocalNode,
+    audit: Audit,
     Json(AutoRebalanceRequest { enabled, budget, cooldown }): Json<AutoRebalanceRequest>,
 ) -> Result<Json<AutoRebalance>, Problem> {
+    if !enabled {
+        audit.note("disabled");
+    }
+
     let budget = budget.map(parse_budget).transpose().map_err(Problem::bad)?;
     let cooldown = cooldown.as_deref().map(parse_cooldown).transpose().map_err(Problem::bad)?;
     let current = latest_view(&state).await.auto_rebalance();

@@ -1,10 +1,11 @@
 //! The settings of new streams, by prefix.
 
 use crate::Problem;
+use crate::audit::{Audit, Subject};
 use crate::body::Json;
 use crate::extract::{LocalNode, PrefersMinimal, Query};
 use crate::metadata::{latest_view, propose};
-use crate::openapi::{BadRequest, Conflict, NotFound};
+use crate::openapi::{BadRequest, NotFound};
 use headwater_node_admin_api::defaults::{Defaults, DefaultsList, DefaultsRequest, PrefixQuery};
 use headwater_node_admin_api::values::show_duration;
 use headwater_node_auth::Prefix;
@@ -24,19 +25,22 @@ pub(crate) async fn list(LocalNode(state): LocalNode) -> Json<DefaultsList> {
 
 /// Set the defaults of a prefix
 ///
-/// A new stream gets those of its longest prefix. Existing streams do not change. Requires cluster version 16.
+/// A new stream gets those of its longest prefix. Existing streams do not change.
 #[utoipa::path(
     post,
     path = "/admin/defaults",
     operation_id = "setDefaults",
     request_body = DefaultsRequest,
-    responses((status = 200, body = Defaults, description = "The new defaults."), Conflict),
+    responses((status = 200, body = Defaults, description = "The new defaults.")),
 )]
 pub(crate) async fn set(
     LocalNode(state): LocalNode,
+    audit: Audit,
     Json(request): Json<DefaultsRequest>,
 ) -> Result<Json<Defaults>, Problem> {
     let prefix = canonical(&request.prefix)?;
+    audit.subject(Subject::Prefix(prefix.clone()));
+
     let defaults = request.settings().map_err(Problem::bad)?;
     propose(&state, Command::SetDefaults { prefix: prefix.clone(), defaults: Some(defaults) }).await?;
     Ok(Json(describe(&prefix, defaults)))
@@ -44,7 +48,7 @@ pub(crate) async fn set(
 
 /// Remove the defaults of a prefix
 ///
-/// Existing streams keep their settings. Requires cluster version 16.
+/// Existing streams keep their settings.
 #[utoipa::path(
     delete,
     path = "/admin/defaults",
@@ -52,15 +56,18 @@ pub(crate) async fn set(
     params(PrefixQuery),
     responses(
         (status = 200, body = DefaultsList, description = "The remaining defaults, or none with `Prefer: return=minimal`."),
-        BadRequest, NotFound, Conflict,
+        BadRequest, NotFound,
     ),
 )]
 pub(crate) async fn remove(
     LocalNode(state): LocalNode,
+    audit: Audit,
     Query(query): Query<PrefixQuery>,
     PrefersMinimal(is_minimal): PrefersMinimal,
 ) -> Result<Json<DefaultsList>, Problem> {
     let prefix = canonical(&query.prefix)?;
+    audit.subject(Subject::Prefix(prefix.clone()));
+
     let outcome = propose(&state, Command::SetDefaults { prefix: prefix.clone(), defaults: None }).await?;
     if matches!(outcome, Outcome::Redundant(_)) {
         return Err(Problem::absent(format!(

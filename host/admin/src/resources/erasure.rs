@@ -4,7 +4,6 @@ use crate::Problem;
 use crate::body::Json;
 use crate::extract::LocalNode;
 use crate::metadata::{latest_view, propose};
-use crate::openapi::Conflict;
 use headwater_node_admin_api::erasure::{Erasure, ErasureRequest, deadline};
 use headwater_node_metadata::erasure::ErasureCommand;
 use headwater_node_metadata::{Command, View};
@@ -22,13 +21,13 @@ pub(crate) async fn get(LocalNode(state): LocalNode) -> Json<Erasure> {
 
 /// Set the deadline for erasing deleted data
 ///
-/// It also applies to data that is deleted already. Requires cluster version 18.
+/// It also applies to data that is deleted already.
 #[utoipa::path(
     post,
     path = "/admin/erasure",
     operation_id = "setErasure",
     request_body = ErasureRequest,
-    responses((status = 200, body = Erasure, description = "The new deadline."), Conflict),
+    responses((status = 200, body = Erasure, description = "The new deadline.")),
 )]
 pub(crate) async fn set(
     LocalNode(state): LocalNode,

@@ -3,9 +3,7 @@
 use crate::Problem;
 use crate::body::Json;
 use crate::extract::LocalNode;
-use crate::openapi::Conflict;
 use headwater_node_admin_api::purge::{Purge, PurgeRequest, PurgeStep};
-use headwater_node_metadata::version::V17;
 
 const VERSIONS_REMAIN: &str = "the bucket has or had versioning, so the erased data may remain readable as noncurrent \
     versions; delete those, or wait until a lifecycle rule expires them";
@@ -13,13 +11,13 @@ const VERSIONS_REMAIN: &str = "the bucket has or had versioning, so the erased d
 /// Erase deleted, expired and trimmed data from the stores now
 ///
 /// Repeat the request with the response's `index` until `step` is `done`. A node that has not seen that index, for
-/// example after a restart, starts again. Requires cluster version 17.
+/// example after a restart, starts again.
 #[utoipa::path(
     post,
     path = "/admin/purge",
     operation_id = "purge",
     request_body = PurgeRequest,
-    responses((status = 200, body = Purge, description = "The progress."), Conflict),
+    responses((status = 200, body = Purge, description = "The progress.")),
 )]
 pub(crate) async fn run(
     LocalNode(state): LocalNode,
@@ -30,14 +28,6 @@ pub(crate) async fn run(
     barrier.map_err(|error| Problem::unavailable(format!("cannot purge: {error}")))?;
 
     let view = state.metadata.view();
-    if view.version() < V17 {
-        return Err(Problem::conflict(format!(
-            "cannot purge: erasure needs cluster version {V17}, and the cluster is at {}; upgrade all nodes and run \
-             `headwater upgrade finalize`",
-            view.version()
-        )));
-    }
-
     let index = request.index.unwrap_or(view.index());
     if index > view.index() {
         return Err(Problem::bad(format!(

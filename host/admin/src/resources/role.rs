@@ -1,11 +1,8 @@
 //! Tells a caller its role.
 
-use crate::access;
 use crate::body::Json;
-use crate::state::RouterState;
-use axum::extract::State;
+use axum::Extension;
 use headwater_node_admin_api::access::{Access, Role};
-use http::HeaderMap;
 
 /// Get the caller's role
 #[utoipa::path(
@@ -14,8 +11,6 @@ use http::HeaderMap;
     operation_id = "access",
     responses((status = 200, body = Access, description = "The role.")),
 )]
-pub(crate) async fn get(State(state): State<RouterState>, headers: HeaderMap) -> Json<Access> {
-    // The router has admitted the request, so any other credential is the read-only token.
-    let is_operator = access::check(state.token.as_deref(), &headers).is_ok();
-    Json(Access { role: if is_operator { Role::Operator } else { Role::Reader } })
+pub(crate) async fn get(Extension(role): Extension<Role>) -> Json<Access> {
+    Json(Access { role })
 }

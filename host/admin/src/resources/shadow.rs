@@ -2,6 +2,7 @@
 
 use super::activation::wait_for_compilation;
 use super::policies::resolve;
+use crate::audit::{Audit, Subject};
 use crate::body::Json;
 use crate::extract::LocalNode;
 use crate::metadata::{latest_view, propose};
@@ -31,10 +32,13 @@ use std::collections::BTreeMap;
 )]
 pub(crate) async fn start(
     LocalNode(state): LocalNode,
+    audit: Audit,
     Json(request): Json<ShadowRequest>,
 ) -> Result<Json<ShadowPolicy>, Problem> {
     let view = latest_view(&state).await;
     let policy = resolve(&view, &request.digest)?;
+    audit.subject(Subject::policy(&view, policy));
+
     let config =
         Requested { config: request.config.as_deref(), ..Requested::default() }.config(&view, policy)?;
     wait_for_compilation(&state, policy).await?;

@@ -2,6 +2,7 @@
 
 use super::policies;
 use crate::Problem;
+use crate::audit::{Audit, Subject};
 use crate::body::Json;
 use crate::extract::{LocalNode, PathParam};
 use crate::openapi::{Conflict, NotFound, ShippedPolicyParam};
@@ -51,11 +52,13 @@ pub(crate) async fn list() -> Json<Vec<ShippedPolicy>> {
 )]
 pub(crate) async fn push(
     LocalNode(state): LocalNode,
+    audit: Audit,
     PathParam(name): PathParam,
 ) -> Result<(StatusCode, Json<PushedPolicy>), Problem> {
     let Some(component) = shipped::get(&name) else {
         let names = Vec::from_iter(shipped::names()).join(", ");
         return Err(Problem::absent(format!("unknown shipped policy `{name}`: expected one of {names}")));
     };
-    policies::store(&state, name, component.into(), &Default::default()).await
+    audit.subject(Subject::PolicyName(name.clone()));
+    policies::store(&state, &audit, name, component.into(), &Default::default()).await
 }

@@ -11,9 +11,7 @@ use headwater_node_admin_api::streams::{
     CloseReason, ListStreamsQuery, Order, Ownership, PendingTransfer, Stream, StreamPage,
 };
 use headwater_node_admin_api::values::show_duration;
-use headwater_node_metadata::version::V20;
 use headwater_node_metadata::{self as model, Command, Expiry, NodeId, Position, View};
-use headwater_node_peer::{Excerpt, ExcerptRequest};
 use headwater_node_protocol::offset::{self, Lineage, Offset};
 use headwater_node_protocol::time;
 use std::sync::Arc;
@@ -98,17 +96,9 @@ pub(crate) async fn add_uncommitted_close(
     if stream.eof {
         return;
     }
-    if state.metadata.view().version() >= V20 {
-        let Ok(reason) = state.peers.ending(session.node, stream.id).await else { return };
-        described.close_reason = reason.map(describe_reason);
-    } else {
-        // An excerpt from beyond the tail reads nothing, so it renews no TTL.
-        let request = ExcerptRequest { stream: stream.id, from: Position(u64::MAX) };
-        let excerpt = state.peers.excerpt(session.node, request).await;
-        if !matches!(excerpt, Ok(Excerpt::Data { closed: true, .. })) {
-            return;
-        }
-    }
+
+    let Ok(reason) = state.peers.ending(session.node, stream.id).await else { return };
+    described.close_reason = reason.map(describe_reason);
     described.eof = true;
     described.closed = true;
 }

@@ -1,4 +1,4 @@
-//! Reads the data of a stream. It is a POST so that the read-only token cannot read stream data.
+//! Reads the data of a stream.
 
 use super::streams;
 use crate::body::Json;
@@ -8,7 +8,6 @@ use crate::{AdminState, Problem};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use headwater_node_admin_api::tail::{Message, MessagePage, Tail, TailRequest};
-use headwater_node_metadata::version::{V16, V18};
 use headwater_node_metadata::{NodeId, Ownership, Position, Stream, View};
 use headwater_node_peer::{Excerpt, ExcerptRequest, Extent, PageError, PageRequest, RpcError};
 use headwater_node_protocol::offset::{self, Lineage};
@@ -41,9 +40,9 @@ pub(crate) async fn read(
         Ownership::Opened(session) => session.node,
         _ => state.node,
     };
-    let extent = extent(&view, &request)?;
+    let extent = extent(&request)?;
     if let Some(page) = page_request(&view, stream, &request)? {
-        return read_page(&state, node, &view, stream, page, extent).await.map(Json);
+        return read_page(&state, node, stream, page, extent).await.map(Json);
     }
 
     let from = match &request.offset {
@@ -85,13 +84,10 @@ fn problem(stream: &Stream, error: PageError) -> Problem {
     }
 }
 
-fn extent(view: &View, request: &TailRequest) -> Result<Extent, Problem> {
+fn extent(request: &TailRequest) -> Result<Extent, Problem> {
     match request.whole {
         None | Some(false) => Ok(Extent::Preview),
         Some(true) if request.limit != Some(1) => Err(Problem::bad("`whole` needs a `limit` of 1")),
-        Some(true) if view.version() < V18 => Err(Problem::unavailable(
-            "whole messages need cluster version 18; run `headwater upgrade finalize`",
-        )),
         Some(true) => Ok(Extent::Whole),
     }
 }
@@ -117,15 +113,10 @@ fn page_request(view: &View, stream: &Stream, request: &TailRequest) -> Result<O
 async fn read_page(
     state: &AdminState,
     node: NodeId,
-    view: &View,
     stream: &Stream,
     request: PageRequest,
     extent: Extent,
 ) -> Result<Tail, Problem> {
-    if view.version() < V16 {
-        return Err(Problem::unavailable("pages need cluster version 16; run `headwater upgrade finalize`"));
-    }
-
     let ask = async |node| {
         let failed = |error| Err(PageError::Failed(format!("node {node}: {error}")));
         state.peers.page(node, request, extent).await.unwrap_or_else(failed)

@@ -2,10 +2,11 @@
 
 use super::defaults::canonical;
 use crate::Problem;
+use crate::audit::{Audit, Subject};
 use crate::body::Json;
 use crate::extract::{LocalNode, PrefersMinimal, Query};
 use crate::metadata::{latest_view, propose};
-use crate::openapi::{BadRequest, Conflict, NotFound};
+use crate::openapi::{BadRequest, NotFound};
 use headwater_node_admin_api::tenants::{
     Quota, QuotaList, QuotaQuery, QuotaRequest, UsageQuery, UsageReport, without_slash,
 };
@@ -41,20 +42,24 @@ pub(crate) async fn list(LocalNode(state): LocalNode) -> Json<QuotaList> {
 
 /// Set a quota
 ///
-/// A prefix that already exceeds it keeps its data. Requires cluster version 17.
+/// A prefix that already exceeds it keeps its data.
 #[utoipa::path(
     post,
     path = "/admin/quotas",
     operation_id = "setQuota",
     request_body = QuotaRequest,
-    responses((status = 200, body = Quota, description = "The new quota."), Conflict),
+    responses((status = 200, body = Quota, description = "The new quota.")),
 )]
 pub(crate) async fn set(
     LocalNode(state): LocalNode,
+    audit: Audit,
     Json(request): Json<QuotaRequest>,
 ) -> Result<Json<Quota>, Problem> {
     let QuotaRequest { prefix, each, streams, bytes, live_readers, .. } = request;
-    let prefix = without_slash(&canonical(&prefix)?).to_owned();
+    let prefix = canonical(&prefix)?;
+    audit.subject(Subject::Prefix(prefix.clone()));
+
+    let prefix = without_slash(&prefix).to_owned();
     let quota = tenant::Quota::new(streams, bytes, live_readers);
     if quota == tenant::Quota::default() {
         return Err(Problem::bad("a quota needs a limit: set `streams`, `bytes` or `live_readers`"));
@@ -64,8 +69,6 @@ pub(crate) async fn set(
 }
 
 /// Remove a quota
-///
-/// Requires cluster version 17.
 #[utoipa::path(
     delete,
     path = "/admin/quotas",
@@ -73,15 +76,19 @@ pub(crate) async fn set(
     params(QuotaQuery),
     responses(
         (status = 200, body = QuotaList, description = "The remaining quotas, or none with `Prefer: return=minimal`."),
-        BadRequest, NotFound, Conflict,
+        BadRequest, NotFound,
     ),
 )]
 pub(crate) async fn remove(
     LocalNode(state): LocalNode,
+    audit: Audit,
     Query(QuotaQuery { prefix, each, .. }): Query<QuotaQuery>,
     PrefersMinimal(is_minimal): PrefersMinimal,
 ) -> Result<Json<QuotaList>, Problem> {
-    let prefix = without_slash(&canonical(&prefix)?).to_owned();
+    let prefix = canonical(&prefix)?;
+    audit.subject(Subject::Prefix(prefix.clone()));
+
+    let prefix = without_slash(&prefix).to_owned();
     let outcome = propose(&state, Command::SetQuota { prefix: prefix.clone(), each, quota: None }).await?;
     let view = state.metadata.view();
     if matches!(outcome, Outcome::Redundant(_)) {

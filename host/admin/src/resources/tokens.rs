@@ -1,6 +1,7 @@
 //! Creates, lists and revokes the access tokens of stream clients.
 
 use crate::Problem;
+use crate::audit::{Audit, Subject};
 use crate::body::Json;
 use crate::extract::{LocalNode, PathParam};
 use crate::metadata::{latest_view, propose};
@@ -20,7 +21,7 @@ const MAX_LIFETIME_SECS: u64 = 100 * 366 * 86_400;
 /// Create an access token
 ///
 /// The response is the only place where the secret appears. The token works at once on every node that runs with
-/// `--auth required`. Requires cluster version 15.
+/// `--auth required`.
 #[utoipa::path(
     post,
     path = "/admin/tokens",
@@ -30,6 +31,7 @@ const MAX_LIFETIME_SECS: u64 = 100 * 366 * 86_400;
 )]
 pub(crate) async fn create(
     LocalNode(state): LocalNode,
+    audit: Audit,
     Json(request): Json<TokenRequest>,
 ) -> Result<Json<Token>, Problem> {
     let scope = Scope::parse(&request.prefixes, &request.allow).map_err(Problem::bad)?;
@@ -50,6 +52,8 @@ pub(crate) async fn create(
     let lifetime_ms = request.expires.as_deref().map(lifetime_ms).transpose().map_err(Problem::bad)?;
     let (id, text, token) =
         token::generate(&state.env, request.name, scope, limits, lifetime_ms.map(|ms| now_ms + ms));
+    audit.subject(Subject::Token(id));
+
     let description = describe(id, &token, now_ms);
     propose(&state, Command::Access(AccessCommand::CreateToken(id, Arc::new(token)))).await?;
     Ok(Json(Token { token: Some(text), ..description }))
@@ -84,7 +88,7 @@ pub(crate) async fn list(LocalNode(state): LocalNode) -> Json<TokenList> {
 
 /// Revoke an access token
 ///
-/// Also ends its live reads and invalidates the URLs that it signed. Requires cluster version 15.
+/// Also ends its live reads and invalidates the URLs that it signed.
 #[utoipa::path(
     delete,
     path = "/admin/tokens/{token}",
@@ -92,14 +96,17 @@ pub(crate) async fn list(LocalNode(state): LocalNode) -> Json<TokenList> {
     params(TokenParam),
     responses(
         (status = 200, body = Revocation, description = "The revocation is in effect and archived."),
-        BadRequest, NotFound, Conflict,
+        BadRequest, NotFound,
     ),
 )]
 pub(crate) async fn revoke(
     LocalNode(state): LocalNode,
+    audit: Audit,
     PathParam(id): PathParam,
 ) -> Result<Json<Revocation>, Problem> {
     let id: TokenId = id.parse().map_err(Problem::bad)?;
+    audit.subject(Subject::Token(id));
+
     propose(&state, Command::Access(AccessCommand::RevokeToken(id))).await?;
     let nodes = state.peers.catch_up().await.into_iter();
     let unconfirmed_nodes = nodes.filter(|(_, result)| result.is_err()).map(|(node, _)| node.0).collect();

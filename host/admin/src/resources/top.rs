@@ -1,14 +1,12 @@
 //! Ranks streams and prefixes by their traffic.
 
-use crate::Problem;
 use crate::body::Json;
 use crate::extract::{LocalNode, Query};
-use crate::openapi::{BadRequest, Conflict};
+use crate::openapi::BadRequest;
 use headwater_node_admin_api::top::{
     Arrivals, DEFAULT_LIMIT, Top, TopNode, TopPrefix, TopQuery, TopStream, TrafficRates, TrafficSum,
 };
 use headwater_node_metadata::decision::{Rates, Traffic};
-use headwater_node_metadata::version::V16;
 use headwater_node_metadata::{NodeId, View, canonical_prefix};
 use headwater_node_peer::{ClusterTraffic, forwarded_appends, owner_of};
 use headwater_node_stream::TRAFFIC_WINDOW;
@@ -27,28 +25,13 @@ const MIN_VIA_SHARE: f64 = 0.005;
     path = "/admin/top",
     operation_id = "top",
     params(TopQuery),
-    responses((status = 200, body = Top, description = "The traffic that the nodes report."), BadRequest, Conflict),
+    responses((status = 200, body = Top, description = "The traffic that the nodes report."), BadRequest),
 )]
-pub(crate) async fn get(
-    LocalNode(state): LocalNode,
-    Query(query): Query<TopQuery>,
-) -> Result<Json<Top>, Problem> {
-    require_statistics(&state.metadata.view())?;
+pub(crate) async fn get(LocalNode(state): LocalNode, Query(query): Query<TopQuery>) -> Json<Top> {
     let traffic = state.peers.traffic().await;
     let view = state.metadata.view();
     let time = state.env.now_ms();
-    Ok(Json(state.env.blocking(move || rank(&view, &traffic, &query, time)).await))
-}
-
-/// Fails at a cluster version without the RPCs for traffic.
-pub(crate) fn require_statistics(view: &View) -> Result<(), Problem> {
-    match view.version() {
-        version if version >= V16 => Ok(()),
-        version => Err(Problem::conflict(format!(
-            "traffic statistics require cluster version {V16}, but the cluster is at {version}: upgrade all nodes \
-             and run `headwater upgrade finalize`"
-        ))),
-    }
+    Json(state.env.blocking(move || rank(&view, &traffic, &query, time)).await)
 }
 
 /// A stream with traffic.

@@ -1,11 +1,10 @@
 //! Collects the request counters of all nodes.
 
+use crate::AdminState;
 use crate::body::Json;
 use crate::diagnosis::history::{INTERVAL, READINGS};
 use crate::diagnosis::survey;
 use crate::extract::LocalNode;
-use crate::openapi::Conflict;
-use crate::{AdminState, Problem};
 use futures_util::future::join_all;
 use headwater_node_admin_api::traffic::{NodeTraffic, Traffic, TrafficHistory, TrafficReading};
 use headwater_node_env::Histogram;
@@ -41,12 +40,11 @@ pub(crate) async fn get(LocalNode(state): LocalNode) -> Json<Traffic> {
     get,
     path = "/admin/traffic/history",
     operation_id = "traffic_history",
-    responses((status = 200, body = TrafficHistory, description = "The counters of all reachable nodes."), Conflict),
+    responses((status = 200, body = TrafficHistory, description = "The counters of all reachable nodes.")),
 )]
-pub(crate) async fn history(LocalNode(state): LocalNode) -> Result<Json<TrafficHistory>, Problem> {
+pub(crate) async fn history(LocalNode(state): LocalNode) -> Json<TrafficHistory> {
     let view = state.metadata.view();
     let now_ms = state.env.now_ms();
-    super::top::require_statistics(&view)?;
     let nodes: Vec<_> =
         state.metadata.present_nodes().into_iter().filter(|node| !view.is_removed(*node)).collect();
     let histories = join_all(nodes.iter().map(|node| fetch_history(&state, *node))).await;
@@ -64,7 +62,7 @@ pub(crate) async fn history(LocalNode(state): LocalNode) -> Result<Json<TrafficH
     let readings = readings.filter(|reading| !reading.nodes.is_empty()).collect();
     let missing = nodes.iter().zip(&histories).filter(|(_, history)| history.is_none());
     let missing_nodes = missing.map(|(node, _)| node.0).collect();
-    Ok(Json(TrafficHistory { latency_bounds: latency_bounds(), readings, missing_nodes }))
+    Json(TrafficHistory { latency_bounds: latency_bounds(), readings, missing_nodes })
 }
 
 async fn fetch_history(state: &AdminState, node: NodeId) -> Option<Vec<(Duration, TrafficCounters)>> {

@@ -1,6 +1,7 @@
 //! Starts and cancels the transfer of one stream.
 
 use super::streams;
+use crate::audit::{Audit, Subject};
 use crate::body::Json;
 use crate::extract::{LocalNode, Query};
 use crate::metadata::{check_outcome, latest_view, propose};
@@ -26,8 +27,11 @@ use std::sync::Arc;
 )]
 pub(crate) async fn start(
     LocalNode(state): LocalNode,
+    audit: Audit,
     Json(TransferRequest { stream: name, to, force }): Json<TransferRequest>,
 ) -> Result<(StatusCode, Json<Stream>), Problem> {
+    audit.subject(Subject::Stream(name.clone()));
+
     let (_guard, has_time) = deadline::start(&state.env);
     let mut view = latest_view(&state).await;
     let result = loop {
@@ -105,8 +109,11 @@ async fn checked_command(
 )]
 pub(crate) async fn cancel(
     LocalNode(state): LocalNode,
+    audit: Audit,
     Query(query): Query<StreamQuery>,
 ) -> Result<Json<Stream>, Problem> {
+    audit.subject(Subject::Stream(query.stream.clone()));
+
     let view = latest_view(&state).await;
     let stream = streams::find(&view, &query.stream)?;
     propose(&state, Command::CancelTransfer { stream: stream.id, epoch: stream.epoch }).await?;

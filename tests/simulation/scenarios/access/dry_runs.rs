@@ -46,10 +46,14 @@ fn the_read_only_token_runs_dry_runs_and_changes_nothing() {
         for (path, body) in [
             ("/admin/tail", r#"{"stream":"/a/s"}"#),
             ("/admin/rebalance", r#"{"dry_run":false}"#),
-            ("/admin/streams/admin/policies/a/rehearse", "{}"),
+            ("/admin/rebalance/auto", r#"{"dry_run":true}"#),
+            ("/admin/streams/admin/policies/a/rehearse/trim", "{}"),
         ] {
             cluster.call_admin(OWNER, READ_TOKEN, "POST", path, body).await?.expect(403)?;
         }
+
+        let lookalike = "/admin/streams/admin/policies/a/rehearse";
+        cluster.call_admin(OWNER, READ_TOKEN, "POST", lookalike, "{}").await?.expect(405)?;
 
         let after = [run("read", "export", 0, "").await?, run("read", "policy log", 0, "").await?];
         assert_eq!(after, before);
