@@ -9,7 +9,7 @@ use headwater_harness::http::Request;
 use headwater_harness::wait::WAIT_TIMEOUT;
 use headwater_harness::{Client, eventually};
 use headwater_node_metadata::NodeId;
-use headwater_node_metadata::codec::Encoding;
+use headwater_node_metadata::codec::{Encoding, OfVersion, Postcard};
 use headwater_node_metadata::version::from_protocol;
 use http_body_util::BodyExt;
 use serde::Deserialize;
@@ -21,9 +21,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::timeout;
 
-test_releases!([until_c0fca0aa, r2e83b061, b79ebaf6]: leads_a_release_node);
+test_releases!(b79ebaf6: leads_a_release_node);
 test_releases!([until_7075317b, r2e83b061, b79ebaf6]: rejects_an_unsupported_rpc, follows_a_release_leader_to_the_same_state);
-test_releases!([r0dd7ace6, r2e83b061, b79ebaf6]: reports_the_same_classes_of_requests, pushes_the_same_frames);
+test_releases!(b79ebaf6: reports_the_same_classes_of_requests, pushes_the_same_frames);
 
 /// Bodies are in hex.
 #[derive(Deserialize)]
@@ -56,7 +56,7 @@ fn unhex(text: &str) -> Result<Vec<u8>> {
 /// Decodes a successful response in either protocol. Also returns the protocol.
 fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<(u8, T)> {
     let (&protocol, message) = body.split_first().context("empty response")?;
-    let encoding = if protocol == 1 { Encoding::Postcard } else { Encoding::MessagePack };
+    let encoding = OfVersion(headwater_node_metadata::version::from_protocol(protocol.into()));
     Ok((protocol, encoding.decode::<Result<T, String>>(message)?.map_err(anyhow::Error::msg)?))
 }
 
@@ -104,13 +104,6 @@ fn stable_part(path: &str, body: &[u8]) -> Result<String> {
             let (protocol, Barrier::Index(_index, _digest)) = decode(body)?;
             protocol.to_string()
         }
-        // Postcard does not describe itself, so the outcomes are compared as bytes.
-        "/propose" if body.starts_with(&[1]) => {
-            let ((tags, _), rest) = postcard::take_from_bytes::<([u8; 3], u64)>(body)?;
-            let (outcomes, digest) = rest.split_last_chunk::<33>().context("no digest")?;
-            Encoding::Postcard.decode::<Digest>(digest)?;
-            format!("{tags:?} {outcomes:02x?}")
-        }
         "/propose" | "/place" => {
             let (protocol, Proposal::Applied(_index, outcomes, _digest)) = decode(body)?;
             format!("{protocol} {outcomes}")
@@ -125,37 +118,34 @@ fn stable_part(path: &str, body: &[u8]) -> Result<String> {
         "/forward/balance" => {
             type Sample = (u64, Vec<(u64, String)>);
             type Balance = (Option<(u64, Sample)>, u64, u64, Sample, Option<String>);
-            Encoding::Postcard.decode::<Balance>(body).map(|_| String::new())?
+            Postcard.decode::<Balance>(body).map(|_| String::new())?
         }
         "/forward/report" => {
             type Finding = (String, bool, String, String);
             type Report = (u64, Vec<Finding>, Vec<u64>, [u64; 4], Vec<u64>);
-            let (.., latency_buckets) = Encoding::Postcard.decode::<Report>(body)?;
+            let (.., latency_buckets) = Postcard.decode::<Report>(body)?;
             latency_buckets.len().to_string()
         }
         // The result depends on a marker that the caller had put into the store for a moment.
         "/forward/compare-store" => {
-            let (session, _result) = Encoding::Postcard.decode::<(Option<(u64, u64)>, u32)>(body)?;
+            let (session, _result) = Postcard.decode::<(Option<(u64, u64)>, u32)>(body)?;
             format!("{:?}", session.map(|(node, _epoch)| node))
         }
-        // A node always has its own default policy, which no recorded release had.
         "/forward/policy-faults" => {
-            let mut faults = Encoding::Postcard.decode::<BTreeMap<[u8; 32], u64>>(body)?;
-            faults.remove(&headwater_node_policy::builtin().0.0);
-            format!("{faults:?}")
+            format!("{:?}", Postcard.decode::<BTreeMap<[u8; 32], u64>>(body)?)
         }
-        "/forward/version" => Encoding::Postcard.decode::<String>(body).map(|_| String::new())?,
+        "/forward/version" => Postcard.decode::<String>(body).map(|_| String::new())?,
         "/forward/erase-session" => {
-            let erased = Encoding::Postcard.decode::<Result<Session, String>>(body)?;
+            let erased = Postcard.decode::<Result<Session, String>>(body)?;
             format!("{:?}", erased.map(|(node, _epoch)| node))
         }
         "/forward/flows" => {
             type Flow = ((u64, Option<u64>), [f32; 3], u32);
-            Encoding::Postcard.decode::<Vec<Flow>>(body).map(|_| String::new())?
+            Postcard.decode::<Vec<Flow>>(body).map(|_| String::new())?
         }
         "/forward/traffic-history" => {
             type Counters = ([u64; 4], Vec<u64>);
-            Encoding::Postcard.decode::<Vec<(Duration, Counters)>>(body).map(|_| String::new())?
+            Postcard.decode::<Vec<(Duration, Counters)>>(body).map(|_| String::new())?
         }
         "/forward/request-classes" => {
             #[derive(Debug, Deserialize)]
@@ -164,11 +154,11 @@ fn stable_part(path: &str, body: &[u8]) -> Result<String> {
                 Reject(u16, String),
                 Serve,
             }
-            Encoding::Postcard.decode::<ClassReport<Verdict>>(body)?.classes()
+            Postcard.decode::<ClassReport<Verdict>>(body)?.classes()
         }
         "/forward/shadow-classes" => {
             type Shadowed = ([u8; 32], ClassReport<(String, String, String)>);
-            Encoding::Postcard.decode::<Shadowed>(body)?.1.classes()
+            Postcard.decode::<Shadowed>(body)?.1.classes()
         }
         _ => format!("{body:02x?}"),
     })

@@ -13,7 +13,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 /// Maximum number of prefixes on which a quota is set.
-pub(crate) const MAX_QUOTAS: usize = 100_000;
+pub const MAX_QUOTAS: usize = 100_000;
 
 /// A longer directory is abbreviated in its key, so that a deep name does not store many copies of itself.
 const MAX_DIRECTORY_KEY: usize = 128;
@@ -172,8 +172,7 @@ fn directory_key(directory: &str) -> Arc<str> {
         return directory.into();
     }
     let start = &directory[..directory.floor_char_boundary(MAX_DIRECTORY_KEY)];
-    let hex = String::from_iter(sha256(directory.as_bytes()).0.iter().map(|byte| format!("{byte:02x}")));
-    format!("{start}{hex}").into()
+    format!("{start}{}", sha256(directory.as_bytes())).into()
 }
 
 impl Derived {

@@ -25,7 +25,7 @@ use crate::routing::RequestClasses;
 use crate::shadow::{Findings, Shadow};
 use crate::time_budget::TimeBudget;
 use crate::trial::Trial;
-use crate::{builtin, digest_of, validation};
+use crate::{digest_of, validation};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use headwater_node_env::{Clock, Env, count};
@@ -181,12 +181,12 @@ pub struct Policies {
 }
 
 impl Policies {
-    /// Creates the engines. The built-in policy is registered, but compiled only on first use.
+    /// Creates the engines.
     pub fn new(options: Options) -> Result<Policies, EngineError> {
         let placement = engine::placement(Limits::STANDARD)?;
         let fingerprint = engine::fingerprint(&placement, Limits::STANDARD);
         let requests = RequestClasses::new(options.clock.monotonic());
-        let policies = Policies {
+        Ok(Policies {
             placement,
             routing: engine::routing(Limits::STANDARD)?,
             fingerprint,
@@ -202,10 +202,7 @@ impl Policies {
             place_failures: FailureLog::default(),
             route_failures: FailureLog::default(),
             dry_run_failures: FailureLog::default(),
-        };
-        let (digest, component) = builtin();
-        policies.arrive(digest, Bytes::from_static(component));
-        Ok(policies)
+        })
     }
 
     /// Registers a component without compiling it. This is cheap and may be called from any context, as soon
@@ -302,16 +299,14 @@ impl Policies {
         self.arrived.lock().values().map(|entry| (entry.digest, entry.faults.load(Relaxed))).collect()
     }
 
-    /// Removes a policy other than the built-in one. Its code is freed when the last call ends.
+    /// Removes a policy. Its code is freed when the last call ends.
     pub fn remove(&self, digest: Digest) {
-        if digest != builtin().0 {
-            self.arrived.lock().remove(&digest);
-            if self.active() == Some(digest) {
-                self.set_native();
-            }
-            if self.shadow.load().as_ref().is_some_and(|shadow| shadow.policy == digest) {
-                self.shadow.store(None);
-            }
+        self.arrived.lock().remove(&digest);
+        if self.active() == Some(digest) {
+            self.set_native();
+        }
+        if self.shadow.load().as_ref().is_some_and(|shadow| shadow.policy == digest) {
+            self.shadow.store(None);
         }
     }
 

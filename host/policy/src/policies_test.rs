@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::routing::{Operation, Ownership};
-use crate::{Action, Decision, RouteOutcome, RouteRequest};
+use crate::{Action, Decision, RouteOutcome, RouteRequest, builtin};
 use headwater_node_env::Env;
 use headwater_node_metadata::decision::{Settings, Verdict};
 use headwater_node_metadata::testing::first_use;
@@ -44,6 +44,8 @@ fn urgent_compilation_skips_the_queue() {
 fn the_built_in_policy_places_and_routes() {
     let policies = policies();
     let (digest, component) = builtin();
+    assert_eq!(policies.activate(digest, &Settings::default()), Err(NotReady::NotArrived(digest)));
+    policies.arrive(digest, Bytes::from_static(component));
     assert!(!policies.is_ready(digest), "it is compiled when it is needed");
     assert_eq!(policies.activate(digest, &Settings::default()), Err(NotReady::NotCompiled(digest)));
     let native = policies
@@ -92,6 +94,7 @@ fn the_built_in_policy_passes_the_check() {
 #[test]
 fn placement_compiles_on_demand() {
     let policies = policies();
+    policies.arrive(builtin().0, Bytes::from_static(builtin().1));
     assert_eq!(
         first_use(&policies, builtin().0, &subject(), &[candidate(3, 1, 0)]),
         Verdict::Node(NodeId(3), "".into())
@@ -185,15 +188,14 @@ fn placement_waits_for_a_free_instance() {
 }
 
 #[test]
-fn remove_spares_the_built_in_policy() {
+fn any_policy_can_be_removed() {
     let policies = policies();
-    let component = Bytes::from_static(b"not a component");
-    let digest = digest_of(&component);
-    policies.arrive(digest, component);
-    policies.remove(digest);
-    assert_eq!(policies.activate(digest, &Settings::default()), Err(NotReady::NotArrived(digest)));
-    policies.remove(builtin().0);
-    assert_eq!(policies.activate(builtin().0, &Settings::default()), Err(NotReady::NotCompiled(builtin().0)));
+    for component in [b"not a component", builtin().1] {
+        let digest = digest_of(component);
+        policies.arrive(digest, Bytes::from_static(component));
+        policies.remove(digest);
+        assert_eq!(policies.activate(digest, &Settings::default()), Err(NotReady::NotArrived(digest)));
+    }
 }
 
 #[test]
@@ -297,6 +299,7 @@ fn restart_uses_the_compilation_cache() {
     first.prepare(digest, Bytes::from_static(component)).expect("compiles");
     assert_eq!(counted(&first), (1, 0));
     let second = started();
+    second.arrive(digest, Bytes::from_static(component));
     assert_eq!(
         first_use(&second, digest, &subject(), &[candidate(3, 1, 0)]),
         Verdict::Node(NodeId(3), "".into())

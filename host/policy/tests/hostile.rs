@@ -126,10 +126,11 @@ fn routing_trap_replaces_the_instance() {
 
         let after = policies.counters();
         assert_eq!(after.route_fallback(cause) - before.route_fallback(cause), 3, "{deed:?}");
-        assert_eq!(after.routing_discarded - before.routing_discarded, 3, "{deed:?}");
+        // Only the first fault is repeated on a fresh instance.
+        assert_eq!(after.routing_discarded - before.routing_discarded, 4, "{deed:?}");
         assert_eq!(
             after.routing_instances - before.routing_instances,
-            4,
+            5,
             "{deed:?}: one, and one after each trap"
         );
         assert_builtin_works(&policies);
@@ -360,6 +361,7 @@ fn waiting_for_a_cpu_is_not_the_fault_of_the_policy() {
 fn slow_placements_apply_but_count_as_faults() {
     let clock = Arc::new(SteppingClock::default());
     let policies = Policies::new(Options { clock: clock.clone(), ..Options::default() }).expect("engines");
+    policies.arrive(builtin().0, Bytes::from_static(builtin().1));
     for (step, faults) in [(10_000, 0), (150_000, 13)] {
         clock.step.store(step, Relaxed);
         for _ in 0..20 {
@@ -483,9 +485,9 @@ fn leaking_instance_is_replaced() {
             Decision::Redirect(NodeId(4))
         );
     }
-    // With the 64 MiB limit and the initial memory, every 64th request fails to allocate.
+    // With the 64 MiB limit and the initial memory, an instance fails at its 64th request. A fresh one then serves it.
     let counts = policies.counters();
-    assert_eq!((counts.routing_discarded, counts.route_fallback(Cause::Trap)), (10, 10));
+    assert_eq!((counts.routing_discarded, counts.route_fallback(Cause::Trap)), (10, 0));
     assert_eq!(counts.route_fallback(Cause::Host), 0);
 }
 

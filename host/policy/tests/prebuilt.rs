@@ -114,6 +114,7 @@ fn c_policy_matches_the_native_rule() {
 #[test]
 fn built_in_policy_matches_the_fallback() {
     let policies = Policies::new(Options::default()).expect("engines");
+    policies.arrive(builtin().0, Bytes::from_static(builtin().1));
     let mut numbers = Numbers(2);
     for _ in 0..inputs() {
         let (subject, candidates) = case(&mut numbers);

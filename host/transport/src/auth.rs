@@ -4,13 +4,13 @@
 
 use crate::format_version::FormatVersion;
 use crate::settings::{ClusterId, Identity, Settings};
+use headwater_node_metadata::sha256;
 use headwater_node_metadata::version::{V14, from_protocol, to_protocol};
 use http::{HeaderMap, HeaderValue, StatusCode};
-use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
 const VERSION: &str = "headwater-protocol";
-/// The sender's newest cluster version. Builds that support only version 14 neither send nor read it.
+/// The sender's newest cluster version.
 const MAX_VERSION: &str = "headwater-max-version";
 const CLUSTER: &str = "headwater-cluster";
 const TOKEN: &str = "headwater-token";
@@ -74,9 +74,7 @@ impl Auth {
             }
         };
         put(VERSION, to_protocol(self.format.current()).to_string());
-        if self.format.max() > V14 {
-            put(MAX_VERSION, self.format.max().to_string());
-        }
+        put(MAX_VERSION, self.format.max().to_string());
         put(CLUSTER, self.cluster.to_string());
         put(TOKEN, self.token.clone());
         put(FROM, self.from.clone());
@@ -166,12 +164,9 @@ fn equivalent_tokens(cluster: ClusterId, secret: &[u8]) -> [String; 2] {
 }
 
 fn token(cluster: ClusterId, secret: &[u8]) -> String {
-    let mut hash = Sha256::new();
-    hash.update(b"headwater peer token 1");
-    hash.update((secret.len() as u64).to_le_bytes());
-    hash.update(secret);
-    hash.update(cluster.0.to_le_bytes());
-    hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
+    let length = (secret.len() as u64).to_le_bytes();
+    let parts: [&[u8]; 4] = [b"headwater peer token 1", &length, secret, &cluster.0.to_le_bytes()];
+    sha256(&parts.concat()).to_string()
 }
 
 fn sender(text: &str) -> Option<Sender> {

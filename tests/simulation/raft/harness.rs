@@ -2,7 +2,6 @@
 
 use headwater_node_env::BoxFuture;
 use headwater_node_env::sim::World;
-use headwater_node_metadata::decision::{PlaceRequest, Verdict};
 use headwater_node_metadata::*;
 use headwater_node_peer::{ClusterPeers, Peers};
 use headwater_node_raft::*;
@@ -20,19 +19,6 @@ pub fn run<T>(test: impl Future<Output = T>) -> T {
     let mut builder = Builder::new_current_thread();
     builder.enable_time().start_paused(true).rng_seed(RngSeed::from_bytes(b"raft"));
     builder.build().unwrap().block_on(test)
-}
-
-/// Leaves every choice to the native rule.
-pub struct NativePlacement;
-
-impl Placement for NativePlacement {
-    fn decide(&self, _: &PlaceRequest<'_>) -> Verdict {
-        Verdict::NoPreference("".into())
-    }
-    headwater_node_metadata::plain_placement!();
-    fn engine(&self) -> Digest {
-        Digest([1; 32])
-    }
 }
 
 /// Records announced policies and forwarded requests.
@@ -119,7 +105,7 @@ pub fn info(name: &str) -> NodeInfo {
         address: format!("http://{name}:4437"),
         slots: 1,
         labels: BTreeMap::new(),
-        engine: Digest([1; 32]),
+        engine: NativePlacement.engine(),
         protocol: 1,
         wal: WalFormat::Objects,
         lock: LockIdentity { boot: "sim".to_owned(), device: 1, inode: 1 },

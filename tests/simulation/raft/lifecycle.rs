@@ -328,7 +328,7 @@ impl Placement for Panicking {
     }
     headwater_node_metadata::plain_placement!();
     fn engine(&self) -> Digest {
-        Digest([1; 32])
+        headwater_node_metadata::NativePlacement.engine()
     }
 }
 

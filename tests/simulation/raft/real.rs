@@ -27,7 +27,7 @@ impl Placement for BlockingPlacement {
     }
     headwater_node_metadata::plain_placement!();
     fn engine(&self) -> Digest {
-        Digest([1; 32])
+        headwater_node_metadata::NativePlacement.engine()
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::tests::check;
 use super::*;
+use crate::builtin;
 use headwater_node_metadata::decision::{MAX_CONFIG, PlaceRequest, Trigger, Verdict};
 use headwater_node_metadata::{Candidate, Placement, StreamId, Subject};
 

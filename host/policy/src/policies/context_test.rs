@@ -3,6 +3,7 @@
 use super::tests::check;
 use super::*;
 use crate::Loaded;
+use crate::builtin;
 use headwater_node_metadata::decision::{
     self, Context, Group, GroupRequest, Inputs, NodeContext, Rates, Traffic, Trigger, Verdict,
 };
@@ -71,6 +72,7 @@ fn invalid_groups_are_logged_faults() {
         policies.inputs(policy, &Config::new("context /")),
         Inputs { traffic: true, ..Inputs::default() }
     );
+    policies.arrive(builtin().0, builtin().1.into());
     assert_eq!(policies.inputs(builtin().0, &Config::default()), Inputs::default());
 }
 

@@ -7,6 +7,7 @@ use super::{RouteProbe, Rule, Rules};
 use crate::routing::RequestData;
 use crate::trial::Trial;
 use headwater_node_metadata::decision::Config;
+use ipnet::IpNet;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
@@ -87,14 +88,11 @@ pub(super) fn networks_of(route: &Rule) -> Vec<Network> {
 }
 
 pub(super) fn parse_network(text: &str) -> Option<Network> {
-    let (address, length) = text.split_once('/').unwrap_or((text, "128"));
-    let first: IpAddr = address.parse().ok()?;
-    let length: u32 = length.parse().ok()?;
-    let last = match first {
-        IpAddr::V4(first) => IpAddr::V4(first | Ipv4Addr::from_bits(u32::MAX.unbounded_shr(length))),
-        IpAddr::V6(first) => IpAddr::V6(first | Ipv6Addr::from_bits(u128::MAX.unbounded_shr(length))),
+    let network = match text.split_once('/') {
+        Some((address, length)) => IpNet::new(address.parse().ok()?, length.parse().ok()?).ok()?,
+        None => IpNet::from(text.parse::<IpAddr>().ok()?),
     };
-    Some(first..=last)
+    Some(network.addr()..=network.broadcast())
 }
 
 pub(super) fn successor(address: IpAddr) -> Option<IpAddr> {

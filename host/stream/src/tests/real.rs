@@ -4,7 +4,6 @@ use super::super::*;
 use super::fake::{READ, bytes_of, create, text};
 use headwater_node_env::BoxFuture;
 use headwater_node_env::sim::World;
-use headwater_node_metadata::decision::{PlaceRequest, Verdict};
 use headwater_node_metadata::*;
 use headwater_node_raft::{Callbacks, DataDir, Metadata};
 use headwater_node_store::{Kind, Store};
@@ -12,18 +11,6 @@ use headwater_node_transport::{self as transport, Transport};
 use object_store::memory::InMemory;
 use parking_lot::Mutex;
 use std::path::Path;
-
-struct Builtin;
-
-impl Placement for Builtin {
-    fn decide(&self, _: &PlaceRequest<'_>) -> Verdict {
-        Verdict::NoPreference("".into())
-    }
-    headwater_node_metadata::plain_placement!();
-    fn engine(&self) -> Digest {
-        Digest([1; 32])
-    }
-}
 
 struct NoCallbacks;
 
@@ -51,7 +38,8 @@ async fn start(world: &World, objects: &Arc<InMemory>) -> Node {
     let identity = dir.begin_process(epoch).expect("its identity");
     let transport = Transport::new(env.clone(), identity, transport::Settings::default());
     let started =
-        Metadata::open(dir, raft, transport, env.clone(), Arc::new(Builtin), Arc::new(NoCallbacks)).await;
+        Metadata::open(dir, raft, transport, env.clone(), Arc::new(NativePlacement), Arc::new(NoCallbacks))
+            .await;
     let metadata = started.expect("raft starts");
 
     let session = Session { node: NodeId(1), epoch: Epoch(epoch) };
@@ -60,7 +48,7 @@ async fn start(world: &World, objects: &Arc<InMemory>) -> Node {
         address: "http://n1".into(),
         slots: 1,
         labels: Default::default(),
-        engine: Digest([1; 32]),
+        engine: NativePlacement.engine(),
         protocol: 1,
         wal: WalFormat::Objects,
         lock,

@@ -1,8 +1,9 @@
 //! The clients of a request class.
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
 /// The number of sizes that a network can have, besides that of all addresses.
 pub(super) const LEVELS: usize = 4;
@@ -11,7 +12,7 @@ const V6_LENGTHS: [u8; LEVELS] = [32, 48, 64, 128];
 /// The level of a /24 or a /64.
 const SUBNET_LEVEL: usize = 2;
 
-/// One address, or a network of them.
+/// One address, or a network of them. Peers exchange it, and `IpNet` has another encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Network {
     address: IpAddr,
@@ -60,14 +61,7 @@ impl Network {
 
     fn widened(self, length: u8) -> Network {
         let length = length.min(self.length);
-        let address = match self.address {
-            IpAddr::V4(address) => {
-                IpAddr::V4(address & !Ipv4Addr::from_bits(u32::MAX.unbounded_shr(length.into())))
-            }
-            IpAddr::V6(address) => {
-                IpAddr::V6(address & !Ipv6Addr::from_bits(u128::MAX.unbounded_shr(length.into())))
-            }
-        };
+        let address = IpNet::new(self.address, length).map_or(self.address, |network| network.network());
         Network { address, length }
     }
 }
