@@ -2,6 +2,7 @@
 
 use crate::outages::Survive;
 use crate::query;
+use crate::rehearsal::NodeChange;
 use crate::schema::{self, WithoutEffect};
 use crate::string_enum::string_enum;
 use serde::{Deserialize, Serialize};
@@ -174,6 +175,9 @@ pub struct AuditEntry {
     /// for other changes, and for most changes before cluster version 21.
     #[schema(required)]
     pub config_digest: Option<String>,
+    /// Whether `GET /admin/policies/{policy}/component?config=` still has that configuration.
+    #[serde(default)]
+    pub config_kept: bool,
     /// The failure mode that was activated or rolled back. Null for other changes, and whenever `config_digest` is.
     #[schema(required)]
     pub on_failure: Option<FailureMode>,
@@ -254,34 +258,43 @@ pub struct PushedPolicy {
     pub removed: Vec<String>,
 }
 
-/// Activates a policy.
+/// Activates a policy, and changes nodes in the same step.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ActivateRequest {
     /// A digest, digest prefix or name.
     pub digest: String,
-    /// Roll back after this many faults within a minute on any one node, or never if it is 0. By default the limit
-    /// of the active policy if it has the same name, unless the failure mode is `refuse`.
+    /// Roll back after this many faults within a minute on any one node, or never if it is 0. It needs the failure
+    /// mode `fallback`, and then defaults to the limit of the active policy if that has the same name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollback_after: Option<u32>,
     /// The configuration, up to 64 KiB. By default that of the active policy if it has the same name, else none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub config: Option<String>,
-    /// By default `refuse`, or `fallback` with a `rollback_after`. A policy on interface 0.2.0 by default keeps that
-    /// of the active policy if it has the same name, and otherwise gets `fallback`.
+    /// By default `refuse`. A policy on interface 0.2.0 by default keeps that of the active policy if it has the same
+    /// name, and otherwise gets `fallback`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub on_failure: Option<FailureMode>,
-    /// Rehearse first, and respond with 409 if the policy would break something that works now, or lift a rule.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub check: bool,
-    /// With `check` or `survive`, accept that the policy lifts a rule.
+    /// Slots and labels that change in the same log entry. With the active policy and none of its settings, only the
+    /// nodes change. Before cluster version 23, either the policy or one node can change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<NodeChange>,
+    /// Rehearse first, and respond with 409 if the change would break something that works now, or lift a rule. True
+    /// by default, except for `native` without `nodes`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub check: Option<bool>,
+    /// Accept that the change lifts a rule. A label that a node did not have lifts none.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_looser: bool,
     /// Respond with 409 unless the active policy still has this `settings.version`, or is what this request asks for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replaces: Option<u64>,
-    /// Like `check`, and also respond with 409 if such an outage would leave a stream without a node.
+    /// Respond with 409 unless these nodes still have these slots and labels, or the request has been carried out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replaces_nodes: Vec<NodeChange>,
+    /// Rehearse whatever `check` is, and also respond with 409 if such an outage would leave a stream without a node.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub survive: Option<Survive>,
@@ -338,6 +351,24 @@ pub struct ActivePolicy {
     /// permitted.
     #[serde(default)]
     pub lifted: Vec<String>,
+}
+
+/// Query of `GET /admin/policies/{policy}/component`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct ComponentQuery {
+    /// Get the settings with this `config_digest` of the audit log, instead of the last ones.
+    pub config: Option<String>,
+}
+
+impl FromStr for ComponentQuery {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut parameters = query::distinct_parameters(text)?;
+        let parsed = Self { config: parameters.remove("config").map(String::from) };
+        parameters.keys().next().map_or(Ok(parsed), |name| Err(query::unknown_parameter(name)))
+    }
 }
 
 /// A stored component, and the settings that it has or last had.

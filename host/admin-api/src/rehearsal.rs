@@ -5,6 +5,7 @@ use crate::outages::{Outage, Survive};
 use crate::policies::FailureMode;
 use crate::query::{distinct_parameters, unknown_parameter};
 use crate::schema;
+use crate::stream_groups::{self, StreamGroup};
 use crate::string_enum::string_enum;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -97,7 +98,7 @@ pub struct RehearsalRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub on_failure: Option<FailureMode>,
-    /// The limit of faults that the activation would have. It decides the default of `on_failure`.
+    /// The limit of faults for an automatic rollback.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollback_after: Option<u32>,
     /// Pass even if the policy admits a request or permits a node that the active one does not.
@@ -114,15 +115,12 @@ pub struct RehearsalRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub change: Option<NodeChange>,
-    /// Try the policy together with these changes, which would be made in this order before its activation.
+    /// Try the policy together with these changes of nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub nodes_before: Vec<NodeChange>,
-    /// Like `nodes_before`, for changes that would follow the activation.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub nodes_after: Vec<NodeChange>,
+    pub nodes: Vec<NodeChange>,
 }
 
-/// Other slots or labels for a node. Omitted fields keep their value.
+/// A node's slots and labels. In a change, omitted fields keep their value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NodeChange {
@@ -150,8 +148,16 @@ pub struct Rehearsal {
     pub active: String,
     /// The `settings.version` of the active policy. Pass it to the activation as `replaces`.
     pub active_version: Option<u64>,
+    /// The slots and labels that the nodes had. Pass them to the activation as `replaces_nodes`. Empty before cluster
+    /// version 23.
+    #[serde(default)]
+    pub active_nodes: Vec<NodeChange>,
+    /// The configuration that was tried, which may be inherited.
+    pub config: Option<String>,
     /// The failure mode that was tried.
     pub on_failure: Option<FailureMode>,
+    /// The limit of faults that the activation would have, or 0 for none. Null in a preview.
+    pub rollback_after: Option<u32>,
     /// The number of stream names that were tried.
     pub streams: u64,
     /// The number of requests that were tried.
@@ -164,6 +170,11 @@ pub struct Rehearsal {
     /// Which requests the policy would newly admit, and which nodes it would newly permit.
     #[serde(default)]
     pub lifted: Vec<String>,
+    /// The sampled streams that lines of `lifted` and `warnings` describe, so that steps can be added up.
+    #[serde(default)]
+    pub stream_groups: Vec<StreamGroup>,
+    /// The streams that are on a node which the change forbids. Null if there are none, and in all steps but the first.
+    pub evacuation: Option<Evacuation>,
     /// Likely causes of the regressions.
     pub causes: Vec<String>,
     /// How the decisions would change. With `step`, it covers only that step. Null for `drain` and `change`.
@@ -182,9 +193,6 @@ pub struct Rehearsal {
     /// A scenario file for `headwater policy test`, with a stream that the policy refuses or fails on in an outage.
     /// With `survive`, it is of an outage that fails the rehearsal.
     pub scenario: Option<String>,
-    /// With an `interim` regression, the position of the first change that leads to one, counted from 0 over
-    /// `nodes_before`, the activation and `nodes_after`.
-    pub unsafe_change: Option<usize>,
     /// The number of sampled streams and requests that have not been tried yet.
     #[serde(default)]
     pub remaining: u64,
@@ -194,7 +202,13 @@ pub struct Rehearsal {
 
 impl Rehearsal {
     /// Adds the gaps, warnings, lifted rules, difference and outages of the previous steps. All other fields already cover them.
-    pub fn include(&mut self, previous: Rehearsal) {
+    pub fn include(&mut self, mut previous: Rehearsal) {
+        // Their lines have counts, so the same finding has another text in each step.
+        let mut groups = previous.take_stream_groups();
+        for group in self.take_stream_groups() {
+            stream_groups::add(&mut groups, group);
+        }
+
         for (texts, mut earlier) in [
             (&mut self.gaps, previous.gaps),
             (&mut self.warnings, previous.warnings),
@@ -203,6 +217,11 @@ impl Rehearsal {
             earlier.retain(|text| !texts.contains(text));
             texts.extend(earlier);
         }
+        self.lifted.extend(stream_groups::lifted(&groups));
+        self.warnings.extend(stream_groups::warnings(&groups));
+        self.stream_groups = groups;
+
+        self.evacuation = previous.evacuation.or(self.evacuation);
         self.difference = previous.difference.zip(self.difference.take()).map(|(mut earlier, latest)| {
             earlier.merge(latest);
             earlier
@@ -213,9 +232,56 @@ impl Rehearsal {
                 None => self.outages.push(earlier),
             }
         }
-        // The first step's, so that an activation in between invalidates the verdict.
+        // The first step's, so that a change in between invalidates the verdict.
         self.active_version = previous.active_version;
+        self.active_nodes = previous.active_nodes;
         self.scenario = previous.scenario.or(self.scenario.take());
+    }
+
+    /// Removes the groups, and their lines.
+    fn take_stream_groups(&mut self) -> Vec<StreamGroup> {
+        let groups = std::mem::take(&mut self.stream_groups);
+        let lines = [stream_groups::lifted(&groups), stream_groups::warnings(&groups)].concat();
+        self.lifted.retain(|line| !lines.contains(line));
+        self.warnings.retain(|line| !lines.contains(line));
+        groups
+    }
+}
+
+/// What happens to the streams on the nodes that a change forbids.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Evacuation {
+    /// How many move to a permitted node, including the other streams of their groups.
+    pub moving: u64,
+    /// How many have no permitted node, and keep their owner.
+    pub staying: u64,
+    /// Whether the numbers are scaled up from a sample.
+    pub is_estimate: bool,
+    /// False if they move only in a rebalance, because the cluster version is below 23.
+    pub is_automatic: bool,
+}
+
+/// Such as `12 streams will move off nodes that the change forbids`.
+impl fmt::Display for Evacuation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let about = if self.is_estimate { "about " } else { "" };
+        let streams = |count| format!("{about}{count} {}", if count == 1 { "stream" } else { "streams" });
+
+        let mut parts = Vec::new();
+        if self.moving > 0 {
+            let condition = if self.is_automatic { "" } else { " once you run `headwater rebalance`" };
+            parts.push(format!(
+                "{} will move off nodes that the change forbids{condition}",
+                streams(self.moving)
+            ));
+        }
+        if self.staying > 0 {
+            parts.push(format!(
+                "{} will stay on a forbidden node, because no other is permitted",
+                streams(self.staying)
+            ));
+        }
+        f.write_str(&parts.join("; "))
     }
 }
 
@@ -256,8 +322,6 @@ string_enum! {
         Admitted = "admitted",
         /// The policy permits a node that the active one forbids for the stream.
         Permitted = "permitted",
-        /// Only between two changes, the stream has no node, or a node is permitted or forbidden for it.
-        Interim = "interim",
     }
 }
 

@@ -1,15 +1,13 @@
 //! Resolves and validates the settings of an activation, a shadow policy or a simulation.
 
-use crate::metadata::latest_view;
 use crate::policy_status::policy_name;
 use crate::resources::policies::run_validation;
 use crate::resources::shipped::update_hint;
 use crate::{AdminState, Problem};
 use headwater_node_admin_api::policies::{FailureMode, PolicySettings};
 use headwater_node_metadata::decision::{Config, MAX_CONFIG, OnFailure, Settings};
-use headwater_node_metadata::version::{V15, V16};
-use headwater_node_metadata::{Digest, Placement, View};
-use headwater_node_policy::{CheckError, Planner, rules, shipped};
+use headwater_node_metadata::{Digest, View};
+use headwater_node_policy::{CheckError, rules, shipped};
 use http::StatusCode;
 use std::sync::Arc;
 
@@ -32,20 +30,43 @@ impl Requested<'_> {
         // An update must not lift constraints just because the request did not repeat them.
         let inherited = is_update(view, policy).then(|| view.policy_settings().config.clone());
         let config = self.config.map(Config::new).or(inherited).unwrap_or_default();
-        if config != Config::default() || self.on_failure == Some(FailureMode::Refuse) {
-            if policy == Digest::BUILTIN {
-                return Err(Problem::bad("the native rule takes no configuration and never fails"));
-            }
-            require_finalized(view, "a policy configuration or `--on-failure refuse`")?;
+        let is_configured = !config.is_empty() || self.on_failure == Some(FailureMode::Refuse);
+        if is_configured && policy == Digest::BUILTIN {
+            return Err(Problem::bad("the native rule takes no configuration and never fails"));
         }
         Ok(config)
     }
 
-    /// The limit of faults for an automatic rollback, or its default.
-    pub(crate) fn fault_limit(self, view: &View, policy: Digest) -> Option<u32> {
-        let is_inherited = is_update(view, policy) && self.on_failure != Some(FailureMode::Refuse);
-        let active = view.policy(view.active_policy().policy).filter(|_| is_inherited);
-        self.rollback_after.or_else(|| active?.fault_limit).filter(|faults| *faults > 0)
+    /// Whether the request names the active policy and none of its settings.
+    pub(crate) fn is_silent_on(self, view: &View, policy: Digest) -> bool {
+        let Requested { config, on_failure, rollback_after } = self;
+        policy == view.active_policy().policy
+            && config.is_none()
+            && on_failure.is_none()
+            && rollback_after.is_none()
+    }
+
+    /// The limit of faults for an automatic rollback under these settings, or its default.
+    pub(crate) fn fault_limit(
+        self,
+        view: &View,
+        policy: Digest,
+        settings: &Settings,
+    ) -> Result<Option<u32>, Problem> {
+        let falls_back = settings.on_failure == OnFailure::Fallback;
+        match self.rollback_after {
+            None if falls_back && is_update(view, policy) => Ok(view.fault_limit()),
+            None | Some(0) => Ok(None),
+            Some(_) if policy == Digest::BUILTIN => {
+                Err(Problem::bad("`rollback_after` does not apply: the native rule never fails"))
+            }
+            Some(faults) if falls_back => Ok(Some(faults)),
+            Some(_) => Err(Problem::bad(
+                "automatic rollback is not allowed with `--on-failure refuse`, which is the default, because any \
+                 client that makes the policy fail could lift its rules: replace `--rollback-after` with \
+                 `--probation`, or pass `--on-failure fallback`",
+            )),
+        }
     }
 
     /// All settings of a policy that this node has compiled.
@@ -59,7 +80,6 @@ impl Requested<'_> {
         let on_failure = match self.on_failure {
             Some(FailureMode::Fallback) => OnFailure::Fallback,
             Some(FailureMode::Refuse) => OnFailure::Refuse,
-            None if self.fault_limit(view, policy).is_some() && can_refuse => OnFailure::Fallback,
             None if can_refuse => OnFailure::Refuse,
             None if is_update(view, policy) && !view.policy_settings().can_refuse => {
                 view.policy_settings().on_failure
@@ -72,22 +92,6 @@ impl Requested<'_> {
 
 fn is_update(view: &View, policy: Digest) -> bool {
     policy_name(view, policy) == policy_name(view, view.active_policy().policy)
-}
-
-/// Fails while the cluster may contain nodes that do not support `feature`.
-pub(crate) fn require_finalized(view: &View, feature: &str) -> Result<(), Problem> {
-    require_version(view, V15, feature)
-}
-
-pub(crate) fn require_version(view: &View, version: u32, feature: &str) -> Result<(), Problem> {
-    if view.version() < version {
-        return Err(Problem::conflict(format!(
-            "{feature} requires cluster version {version}, but the cluster is at {}: upgrade all nodes and run \
-             `headwater upgrade finalize`",
-            view.version()
-        )));
-    }
-    Ok(())
 }
 
 /// Compiles a policy on this node and completes its settings, to try it without activating it.
@@ -116,22 +120,15 @@ pub(crate) async fn validate(state: &AdminState, policy: Digest, config: &Config
 
     let config = config.clone();
     let result = run_validation(state, move |policies, nodes, has_time| {
-        let checked = policies.check_config(policy, &config, nodes, has_time);
-        checked.map(|()| Planner(policies).inputs(policy, &config))
+        policies.check_config(policy, &config, nodes, has_time)
     });
-    let inputs = result.await?.map_err(|error| match error {
+    result.await?.map_err(|error| match error {
         CheckError::Host(_) => Problem::unavailable(error.to_string()),
         _ => {
             let hint = update_hint(&state.metadata.view(), policy);
             Problem::new(StatusCode::UNPROCESSABLE_ENTITY, format!("{error}{hint}"))
         }
-    })?;
-    if inputs.any() {
-        let feature =
-            if inputs.groups { "a policy that keeps streams together" } else { "a policy that uses traffic" };
-        require_version(&*latest_view(state).await, V16, feature)?;
-    }
-    Ok(())
+    })
 }
 
 /// Refuses rules that do not hold, unless they are active already. Any other fault is left to the validation.

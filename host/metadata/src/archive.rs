@@ -63,12 +63,13 @@ impl Command {
             // Ownership.
             Place { .. } | PlaceFirst { .. } | PlaceDecided { .. } | ResetPlacement => vec![],
             Open { .. } | OpenChecked { .. } | Release { .. } | ReleaseWithRenewal { .. } => vec![],
-            Transfer { .. } | TransferChecked { .. } | SetAutoRebalance(_) => vec![],
+            Transfer { .. } | TransferChecked { .. } | SetAutoRebalance(_) | EndEvacuation { .. } => vec![],
             CompleteTransfer { .. } | CancelTransfer { .. } | GiveUp { .. } | AcceptLoss { .. } => vec![],
             // Deletion.
             DeleteStream { .. } | Trim { .. } | DropRuns { .. } | SetRetention { .. } => vec![],
             Forget { .. } | Erasure(_) | PruneArchive(_) | Pin(_) => vec![],
             // Policies and settings.
+            ChangePlacement(_) => vec![],
             PutPolicy { .. } | RefusePolicy { .. } | RemovePolicy { .. } | LimitFaults { .. } => vec![],
             ActivatePolicy { .. } | ActivateConfigured { .. } | ActivateOnProbation { .. } => vec![],
             ShadowPolicy { .. } | ShadowConfigured { .. } | RollBackPolicy { .. } => vec![],

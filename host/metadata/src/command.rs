@@ -520,6 +520,13 @@ pub enum Command {
         /// Its timer.
         closing: CloseOptions,
     },
+    /// Records that no stream has to leave a forbidden node any more.
+    EndEvacuation {
+        /// The `State::constraints_index` under which the proposer found that.
+        basis: u64,
+    },
+    /// Changes the policy, its fault limit and nodes' slots and labels at once.
+    ChangePlacement(Box<crate::PlacementChange>),
 }
 
 /// The parameters of a new stream.

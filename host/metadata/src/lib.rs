@@ -10,6 +10,7 @@
 //! - `storage/`, `row.rs`, `runs.rs`: the large tables, whose older entries are on a disk
 //! - `canonical.rs`, `names.rs`: equivalent spellings of names and prefixes
 //! - `placement.rs`, `decision/`: the interface to policies, their settings and their decisions
+//! - `placement_change.rs`: changes of the policy and the nodes in one step
 //! - `audit.rs`: the settings in the audit trail of policies
 //! - `snapshot.rs`, `digest.rs`: the snapshot format and divergence detection
 //! - `version.rs`, `codec.rs`, `extension.rs`: cluster versions, their encodings and added fields
@@ -18,6 +19,7 @@
 //! - `defaults.rs`: the settings of new streams, by prefix
 //! - `closing.rs`: close timers and close reasons
 //! - `tenant.rs`: usage and quotas, by prefix
+//! - `flags.rs`, `labels.rs`: which `--slots` and `--label` flags apply when a node restarts
 //! - `health.rs`: nodes that are set aside, and lease bounds
 //! - `salt.rs`, `wal_server.rs`: keep offsets from naming other bytes in another cluster or after a database failover
 
@@ -40,6 +42,7 @@ mod digest;
 mod entry_hash;
 pub mod erasure;
 mod extension;
+mod flags;
 pub mod health;
 mod labels;
 pub mod least_ratio;
@@ -48,6 +51,7 @@ mod names;
 pub mod objects;
 mod pin;
 pub mod placement;
+mod placement_change;
 mod records;
 mod removal;
 mod retention;
@@ -69,7 +73,7 @@ mod view;
 mod wal_server;
 mod wal_store;
 
-pub use apply::{MAX_COMPONENTS, MAX_CONTENT_TYPE, MAX_NAME, MAX_POLICIES, WalEnds};
+pub use apply::{MAX_COMPONENTS, MAX_CONTENT_TYPE, MAX_NAME, MAX_POLICIES};
 pub use archive::ArchiveFloor;
 pub use auto_rebalance::AutoRebalance;
 pub use canonical::{canonical_name, canonical_prefix, has_dot_segment};
@@ -77,11 +81,12 @@ pub use closing::{
     CloseAfter, CloseOptions, CloseReason, CloseReasons, CloseTimer, MAX_CLOSE_AFTER, Renewal,
 };
 pub use command::*;
-pub use defaults::{Defaults, DefaultsExtension};
+pub use defaults::{Defaults, DefaultsExtension, MAX_DEFAULTS};
 pub use digest::{Digests, sha256};
 pub use model::*;
 pub use pin::{BackupRun, Pin, PinCommand};
 pub use placement::*;
+pub use placement_change::{NodeSettings, PlacementBasis, PlacementChange};
 pub use records::*;
 pub use runs::Runs;
 pub use salt::OffsetSalt;

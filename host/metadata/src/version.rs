@@ -28,6 +28,8 @@ pub const V21: u32 = 21;
 pub const V22: u32 = 22;
 /// Gives streams new offsets when all nodes have restarted together.
 pub const V23: u32 = 23;
+/// The version from which a node serves. A cluster below it is raised to it without a request.
+pub const OLDEST_SERVED: u32 = V22;
 /// The newest version that this build supports.
 pub const LATEST: u32 = V23;
 
@@ -52,6 +54,11 @@ impl State {
         self.version
     }
 
+    /// Whether the cluster is below [`OLDEST_SERVED`]. A new cluster gets its version with its first node.
+    pub fn awaits_raise(&self) -> bool {
+        self.version < OLDEST_SERVED && self.nodes().next().is_some()
+    }
+
     /// Whether this stream id was assigned at cluster version 14.
     pub fn predates_v15(&self, id: StreamId) -> bool {
         self.first_v15_stream.is_none_or(|first| id < first)
@@ -72,6 +79,8 @@ impl Command {
         // No wildcard, so that a new command does not compile until it has a version.
         match self {
             Pin(crate::PinCommand::Record(..)) => V23,
+            EndEvacuation { .. } => V23,
+            ChangePlacement(_) => V23,
             Subscribe(crate::Subscribe::Change { .. }) => V21,
             SetNode { .. }
             | Evict { .. }

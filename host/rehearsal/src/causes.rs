@@ -11,9 +11,7 @@ const MAX_LISTED_LABELS: usize = 20;
 pub fn likely_causes(next: &View, streams: &Findings, requests: &Findings) -> Vec<String> {
     let mut causes = Vec::new();
     for regression in &streams.regressions {
-        if matches!(regression.kind, RegressionKind::Stranded | RegressionKind::Interim)
-            || regression.kind.is_lift()
-        {
+        if regression.kind == RegressionKind::Stranded || regression.kind.is_lift() {
             continue;
         }
         if regression.kind != RegressionKind::Refused {

@@ -10,7 +10,6 @@
 
 mod causes;
 mod groups;
-mod interim;
 mod layout;
 mod made_up;
 mod moves;
@@ -38,6 +37,7 @@ pub use requests::{Requests, requests};
 use headwater_node_admin_api::difference::DecisionChanges;
 use headwater_node_admin_api::outages::Outage;
 use headwater_node_admin_api::rehearsal::{Regression, RegressionExample, RegressionKind, SampleCursor};
+use headwater_node_admin_api::stream_groups::StreamGroup;
 use headwater_node_metadata::decision::Harm;
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -64,6 +64,8 @@ pub struct Findings {
     pub lifted: Vec<String>,
     /// The older requests, and the made-up requests and streams, that would stop working.
     pub warnings: Vec<String>,
+    /// The sampled streams for which something is lifted or would stop working. `lifted` and `warnings` omit them.
+    pub stream_groups: Vec<StreamGroup>,
     /// Why the nodes may not know all clients.
     pub caveats: Vec<String>,
     /// Whether the sample has only made-up items.
@@ -74,8 +76,6 @@ pub struct Findings {
     pub outages: Vec<Outage>,
     /// A scenario file with a stream that an outage strands.
     pub scenario: Option<String>,
-    /// The position of the first state between two changes that has a regression.
-    pub unsafe_change: Option<usize>,
 }
 
 impl Findings {

@@ -1,12 +1,13 @@
-//! Finds the nodes that the active policy forbids for a stream, and that the new one would choose or permit.
+//! Finds the nodes that the active policy forbids for a stream, and that would be chosen or permitted after a change.
 
-use super::groups::{describe_nodes, describe_streams, first_segment, limit_lines};
+use super::groups::describe_nodes;
 use super::sample::{self, Case};
 use super::situation::{Participants, SITUATIONS};
 use super::{Findings, hash};
 use headwater_node_admin_api::rehearsal::RegressionKind;
+use headwater_node_admin_api::stream_groups::{self, StreamGroup};
 use headwater_node_metadata::decision::Decision;
-use headwater_node_metadata::{NodeId, Placement, View};
+use headwater_node_metadata::{Node, NodeId, Placement, Stream, View};
 use headwater_node_policy::{Planner, Policies};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,27 +19,26 @@ const NODES_PER_STREAM: usize = 8;
 pub(super) struct Permissions<'a> {
     placement: &'a dyn Placement,
     active: &'a View,
+    /// `active` with the labels and slots that nodes gain, if any do. What it permits is no lifted rule, so that a pool
+    /// can grow.
+    grown: Option<View>,
     next: &'a View,
     nodes: Vec<NodeId>,
-    /// By the first segment of the streams' names.
-    groups: BTreeMap<String, Group>,
+    /// The nodes whose labels change.
+    relabelled: Vec<NodeId>,
 }
 
-struct Group {
-    streams: BTreeSet<Arc<str>>,
-    nodes: BTreeSet<NodeId>,
-    reason: Arc<str>,
-}
-
-/// Finds nothing but the constraints of `before` that `after` lifts, while `has_time` returns true.
+/// Finds nothing but the constraints of `before` that `after` lifts for the streams that `counts` accepts, while
+/// `has_time` returns true.
 pub fn lifted_constraints(
     policies: &Policies,
     before: &View,
     after: &View,
+    counts: &dyn Fn(&Stream) -> bool,
     has_time: &dyn Fn() -> bool,
 ) -> Findings {
     let planner = Planner(policies);
-    let mut permissions = Permissions::new(&planner, before, after);
+    let permissions = Permissions::new(&planner, before, after);
     let mut findings = Findings::default();
     let Some(proposer) = permissions.nodes.first().copied() else { return findings };
 
@@ -48,10 +48,12 @@ pub fn lifted_constraints(
         |case| case.stream.name.clone(),
         has_time,
         |findings, case| {
-            permissions.try_stream(findings, &case, proposer);
+            if counts(&case.stream) {
+                permissions.try_stream(findings, &case, proposer);
+            }
         },
     );
-    Findings { lifted: permissions.lines(), ..findings }
+    findings
 }
 
 impl<'a> Permissions<'a> {
@@ -61,46 +63,53 @@ impl<'a> Permissions<'a> {
         // A node that is down may return, but most of them are like another.
         let mut labels = BTreeSet::from_iter(next.registered_nodes().map(|node| &node.labels));
         nodes.extend(next.nodes().filter(|node| labels.insert(&node.labels)).map(|node| node.id));
-        Permissions { placement, active, next, nodes, groups: BTreeMap::new() }
+
+        let is_relabelled = |node: &&Node| active.node(node.id).is_some_and(|old| old.labels != node.labels);
+        let relabelled = next.nodes().filter(is_relabelled).map(|node| node.id).collect();
+        let grown = with_gains(active, next);
+        Permissions { placement, active, grown, next, nodes, relabelled }
     }
 
-    pub(crate) fn try_stream(&mut self, findings: &mut Findings, case: &Case, proposer: NodeId) {
+    pub(crate) fn try_stream(&self, findings: &mut Findings, case: &Case, proposer: NodeId) {
         if !self.active.is_enforced() {
             return;
         }
 
-        let mut lifted = BTreeMap::from_iter(self.newly_chosen(case, proposer));
-        for node in self.nodes_for(case) {
-            if !lifted.contains_key(&node)
-                && let Some(reason) = self.prohibition(case, node)
-                && self.next.permits(self.placement, &case.stream, node).is_ok()
-            {
-                lifted.insert(node, reason);
-            }
+        let mut lifted = self.newly_permitted(self.active, case, proposer);
+        if let Some(grown) = &self.grown
+            && !lifted.is_empty()
+        {
+            let still_lifted = self.newly_permitted(grown, case, proposer);
+            lifted.retain(|node, _| still_lifted.contains_key(node));
         }
 
         let Some((node, reason)) = lifted.first_key_value() else { return };
         let name = &case.stream.name;
         findings.add(RegressionKind::Permitted, format!("{name} on node {node}"), reason.to_string());
 
-        let first = || Group { streams: BTreeSet::new(), nodes: BTreeSet::new(), reason: reason.clone() };
-        let group = self.groups.entry(first_segment(name)).or_insert_with(first);
-        group.streams.insert(name.clone());
-        group.nodes.extend(lifted.keys());
+        let effect = format!("permits {} for", describe_nodes(&lifted.keys().copied().collect()));
+        let remark = ", which is forbidden now".to_owned();
+        let group = StreamGroup::new(RegressionKind::Permitted, effect, name, remark, reason.to_string());
+        stream_groups::add(&mut findings.stream_groups, group);
     }
 
-    /// Such as ``permits node 3 for `/eu/a`, which is forbidden now: it needs region=eu``.
-    pub(crate) fn lines(self) -> Vec<String> {
-        let lines = self.groups.into_values().map(|Group { streams, nodes, reason }| {
-            let nodes = describe_nodes(&nodes);
-            format!("permits {nodes} for {}, which is forbidden now: {reason}", describe_streams(&streams))
-        });
-        limit_lines(lines.collect(), "permits other nodes for")
+    /// The nodes that `before` forbids and `next` does not, with the reasons.
+    fn newly_permitted(&self, before: &View, case: &Case, proposer: NodeId) -> BTreeMap<NodeId, Arc<str>> {
+        let mut lifted = BTreeMap::from_iter(self.newly_chosen(before, case, proposer));
+        for node in self.nodes_for(case) {
+            if !lifted.contains_key(&node)
+                && let Some(reason) = self.prohibition(before, case, node)
+                && self.next.permits(self.placement, &case.stream, node).is_ok()
+            {
+                lifted.insert(node, reason);
+            }
+        }
+        lifted
     }
 
-    /// What the new policy chooses at a first use and in a failover, if the active one would not allow it. A policy may
+    /// What the new policy chooses at a first use and in a failover, if `before` would not allow it. A policy may
     /// decide otherwise there than in a check.
-    fn newly_chosen(&self, case: &Case, proposer: NodeId) -> Vec<(NodeId, Arc<str>)> {
+    fn newly_chosen(&self, before: &View, case: &Case, proposer: NodeId) -> Vec<(NodeId, Arc<str>)> {
         let [first_use, _, failover, ..] = SITUATIONS;
         let stream = &*case.stream;
         let last_owner = stream.ownership.last_node();
@@ -111,28 +120,42 @@ impl<'a> Permissions<'a> {
         for situation in [first_use, failover] {
             let decide = |view| situation.decide(view, self.placement, &participants);
             let Some(node) = decide(self.next).and_then(|decision| decision.node) else { continue };
-            let other = decide(self.active).filter(|decision| decision.node != Some(node));
-            let reason = other.and_then(|now| self.prohibition(case, node).or_else(|| refusal(now)));
+            let other = decide(before).filter(|decision| decision.node != Some(node));
+            let reason = other.and_then(|now| self.prohibition(before, case, node).or_else(|| refusal(now)));
             lifted.extend(reason.map(|reason| (node, reason)));
             participants.owner = last_owner.unwrap_or(node);
         }
         lifted
     }
 
-    pub(crate) fn nodes_for(&self, case: &Case) -> Vec<NodeId> {
-        if case.is_configured || self.nodes.len() <= NODES_PER_STREAM {
-            return self.nodes.clone();
+    fn nodes_for(&self, case: &Case) -> BTreeSet<NodeId> {
+        let count = if case.is_configured { self.nodes.len() } else { NODES_PER_STREAM };
+        let first = hash(&case.stream.name) as usize % self.nodes.len().max(1);
+        let sampled = self.nodes.iter().cycle().skip(first).take(count);
+        sampled.chain(&self.relabelled).copied().collect()
+    }
+
+    /// Why the policy of `before` forbids a node.
+    fn prohibition(&self, before: &View, case: &Case, node: NodeId) -> Option<Arc<str>> {
+        before.node(node)?;
+        refusal(before.offer(self.placement, &case.stream, node))
+    }
+}
+
+/// `active` with the labels that its nodes lack and get in `next`, and with their additional slots.
+fn with_gains(active: &View, next: &View) -> Option<View> {
+    let mut grown: Option<View> = None;
+    for old in active.nodes() {
+        let Some(new) = next.node(old.id) else { continue };
+        let mut labels = BTreeMap::clone(&new.labels);
+        labels.extend(BTreeMap::clone(&old.labels));
+
+        let node = Node { slots: old.slots.max(new.slots), labels: Arc::new(labels), ..old.clone() };
+        if node != *old {
+            grown = Some(grown.as_ref().unwrap_or(active).with_node(node));
         }
-
-        let first = hash(&case.stream.name) as usize % self.nodes.len();
-        self.nodes.iter().copied().cycle().skip(first).take(NODES_PER_STREAM).collect()
     }
-
-    /// Why the active policy forbids a node.
-    fn prohibition(&self, case: &Case, node: NodeId) -> Option<Arc<str>> {
-        self.active.node(node)?;
-        refusal(self.active.offer(self.placement, &case.stream, node))
-    }
+    grown
 }
 
 /// The reason of a refusal. A failure is no rule, so its repair lifts nothing.

@@ -1,7 +1,5 @@
 //! Places a sample of streams with both policies, and under outages.
 
-use super::groups::limit_lines;
-use super::interim::Interim;
 use super::moves::Moves;
 use super::outages::{OutageOptions, Outages, is_unchanged};
 use super::permissions::Permissions;
@@ -10,6 +8,7 @@ use super::situation::{Participants, SITUATIONS, Situation};
 use super::{Findings, Harm, hash};
 use headwater_node_admin_api::difference::DecisionChanges;
 use headwater_node_admin_api::rehearsal::{RegressionKind, SampleCursor};
+use headwater_node_admin_api::stream_groups::{self, StreamGroup};
 use headwater_node_metadata::decision::{Decision, Trigger};
 use headwater_node_metadata::{NodeId, Placement, Stream, View};
 use headwater_node_policy::{Planner, Policies};
@@ -17,11 +16,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Compares the policy of `next` with that of `active`, and tries outages under it, while `has_time` returns true.
-/// Both must be compiled. `between` are the states on the way, if nodes change too.
+/// Both must be compiled. The nodes of `next` may differ too.
 pub fn placements(
     policies: &Policies,
     active: &View,
-    between: &[View],
     next: &View,
     options: OutageOptions,
     from: SampleCursor,
@@ -49,8 +47,7 @@ pub fn placements(
     let compares = options.drain.is_none() && !is_unchanged(active, next);
     let rule_names = if compares { names_of_rules(policies, next) } else { BTreeSet::new() };
     let mut moves = Moves::default();
-    let mut permissions = Permissions::new(&planner, active, next);
-    let interim = Interim { placement: &planner, ends: [active, next], states: between };
+    let permissions = Permissions::new(&planner, active, next);
     findings.try_each(cases, name, has_time, |findings, case| {
         let proposer = case.proposer.unwrap_or(nodes[findings.cursor.tried as usize % nodes.len()].id);
         let outage = may_exist(&case).then(|| outages.try_stream(&case, proposer)).flatten();
@@ -69,7 +66,6 @@ pub fn placements(
         if compares {
             permissions.try_stream(findings, &case, proposer);
         }
-        interim.try_stream(findings, &case.stream, proposer, &permissions.nodes_for(&case));
 
         if let Some((situation, decision)) = regression {
             let is_guess = case.is_made_up && !rule_names.contains(&*case.stream.name);
@@ -80,8 +76,6 @@ pub fn placements(
     });
 
     findings.changes.details = moves.lines();
-    findings.lifted = permissions.lines();
-    findings.warnings = limit_lines(findings.warnings, "the policy refuses");
     let (outages, scenario) = outages.finish();
     Findings { outages, scenario, ..findings }
 }
@@ -134,9 +128,10 @@ fn add_regression(
 ) {
     if is_guess && !decision.failed {
         let name = &case.stream.name;
-        findings
-            .warnings
-            .push(format!("the policy refuses the made-up stream `{name}`: {}", decision.reason));
+        let remark = " (made up)".to_owned();
+        let reason = decision.reason.to_string();
+        let group = StreamGroup::new(RegressionKind::Refused, "refuses".to_owned(), name, remark, reason);
+        stream_groups::add(&mut findings.stream_groups, group);
         return;
     }
 

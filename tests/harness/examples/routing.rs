@@ -111,7 +111,7 @@ async fn prepare(binary: &str, policy: &str) -> Result<Target> {
         admin.put_policy(policy, prebuilt(policy)?).await?.expect(201)?;
         activation["config"] = rules_config().into();
     }
-    admin.post("/admin/policies/activate", &activation).await?.expect(200)?;
+    admin.activate_with(activation).await?;
 
     let urls = Arc::new(open_streams(&cluster).await?);
     Ok(Target { cluster, urls, numbers: (0..CONNECTIONS).collect() })

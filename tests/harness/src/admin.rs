@@ -117,9 +117,14 @@ impl Admin {
         self.get("/admin/policies").await?.expect(200)?.json()
     }
 
-    /// Activates a policy.
+    /// Activates a policy without a rehearsal, because many tests need a faulty one.
     pub async fn activate(&self, digest: &str) -> Result<Value> {
-        let body = json!({ "digest": digest });
+        self.activate_with(json!({ "digest": digest })).await
+    }
+
+    /// Like [`Self::activate`], for a request with settings.
+    pub async fn activate_with(&self, mut body: Value) -> Result<Value> {
+        body["check"] = false.into();
         self.post("/admin/policies/activate", &body).await?.expect(200)?.json()
     }
 

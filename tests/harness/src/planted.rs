@@ -122,7 +122,7 @@ async fn trap(cluster: &Cluster, through: u64) -> Result<()> {
             ensure!(pushed.status.is_success(), "{}", pushed.describe());
             Ok(())
         })?;
-        admin.post("/admin/policies/activate", &activation).await?.expect(200)
+        admin.activate_with(activation.clone()).await
     })
     .await?;
     let index = admin.cluster().await?["applied_index"].take();

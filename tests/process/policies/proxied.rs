@@ -152,7 +152,7 @@ fn a_read_is_private_if_another_client_could_be_rejected() {
             ("probe", "", [false, false]),
         ] {
             let activation = serde_json::json!({ "digest": policy, "config": config });
-            cluster.node(1).admin().post("/admin/policies/activate", &activation).await?.expect(200)?;
+            cluster.node(1).admin().activate_with(activation).await?;
             cluster.same_state().await?;
 
             for (path, is_private) in ["/private/a", "/public/a"].into_iter().zip(private) {

@@ -49,7 +49,8 @@ fn swaps_do_not_grow_a_node() {
         for turn in swaps / 4..swaps {
             swap(&cluster, policy(turn), turn).await?;
         }
-        let requests = Vec::from_iter((0..swaps).map(|turn| json!({ "digest": policy(turn) })));
+        let requests =
+            Vec::from_iter((0..swaps).map(|turn| json!({ "digest": policy(turn), "check": false })));
         try_join_all(requests.iter().map(|request| admin.post("/admin/policies/activate", request))).await?;
         let after = memory(&cluster).await?;
 

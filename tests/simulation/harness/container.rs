@@ -153,9 +153,7 @@ impl Cluster {
         let api = self.api(host);
         api.activate("native").await?;
         api.put_policy("probe", prebuilt("probe")?).await?.expect(201)?;
-        api.post("/admin/policies/activate", &json!({ "digest": "probe", "config": "" }))
-            .await?
-            .expect(200)?;
+        api.activate_with(json!({ "digest": "probe", "config": "" })).await?;
         Ok(())
     }
 

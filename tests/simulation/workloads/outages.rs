@@ -142,7 +142,8 @@ async fn rehearse_and_activate(cluster: &Cluster, config: &str) -> Result<Value>
     };
     ensure!(matches!(cluster.parts(1).metadata.propose(put).await, Ok(Outcome::Applied(_))));
     let rehearsal = post(cluster, "/admin/policies/rules/rehearse", json!({ "config": config })).await?;
-    post(cluster, "/admin/policies/activate", json!({ "digest": "rules", "config": config })).await?;
+    post(cluster, "/admin/policies/activate", json!({ "digest": "rules", "config": config, "check": false }))
+        .await?;
     post(cluster, "/admin/rebalance", json!({})).await?;
     sleep(Duration::from_secs(1)).await;
     until(|| cluster.parts(1).metadata.view().transfer_count() == 0).await;

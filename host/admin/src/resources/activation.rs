@@ -3,9 +3,10 @@
 //! Another policy is only activated once every registered node has compiled it. Returning to the previous policy or
 //! reconfiguring the active one is a repair, and waits for no other node.
 
-use super::lifted;
 use super::policies::resolve;
-use super::rehearsal::Criteria;
+use super::rehearsal::{self, Criteria, Scope};
+use super::{lifted, placement_change};
+use crate::audit::{Audit, Subject};
 use crate::body::{Json, RawBody};
 use crate::extract::LocalNode;
 use crate::metadata::{latest_view, propose};
@@ -14,9 +15,8 @@ use crate::policy_settings::Requested;
 use crate::policy_status::{failed_probation, policy_label, policy_name, without_effect};
 use crate::{AdminState, Problem, policy_settings};
 use headwater_node_admin_api::policies::{self, ActivateRequest, ActivePolicy, RollbackRequest};
-use headwater_node_metadata::decision::{OnFailure, Settings};
-use headwater_node_metadata::version::V17;
-use headwater_node_metadata::{Command, Digest, View};
+use headwater_node_metadata::decision::Settings;
+use headwater_node_metadata::{Command, Digest, PlacementChange, Rejection, View};
 use std::time::Duration;
 
 /// Applies to each step of an activation: snapshots, compilation and the local switch.
@@ -27,6 +27,8 @@ const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const CONCURRENT_ACTIVATION: &str = "another policy was activated at the same time";
 
 /// Activate a policy
+///
+/// The change is rehearsed first, unless `check` is false. Nodes can change in the same step.
 #[utoipa::path(
     post,
     path = "/admin/policies/activate",
@@ -39,67 +41,44 @@ const CONCURRENT_ACTIVATION: &str = "another policy was activated at the same ti
 )]
 pub(crate) async fn activate(
     LocalNode(state): LocalNode,
+    audit: Audit,
     Json(request): Json<ActivateRequest>,
 ) -> Result<Json<ActivePolicy>, Problem> {
     let view = latest_view(&state).await;
     headwater_node_env::fail_point!(&format!("policy.activate.{}", request.digest));
     let policy = resolve(&view, &request.digest)?;
+    audit.subject(Subject::policy(&view, policy));
 
-    let ActivateRequest { on_failure, rollback_after, survive, allow_looser, .. } = request;
-    let requested = Requested { config: request.config.as_deref(), on_failure, rollback_after };
-    requested.config(&view, policy)?;
+    let is_way_out = policy == Digest::BUILTIN && request.nodes.is_empty();
+    let is_rehearsed = request.check.unwrap_or(!is_way_out) || request.survive.is_some();
+    let change = prepare(&state, &view, policy, &request, is_rehearsed).await?;
+    let PlacementChange { settings, nodes, .. } = &change;
 
-    let faults = requested.fault_limit(&view, policy);
-    if faults.is_some() && policy == Digest::BUILTIN {
-        return Err(Problem::bad("`rollback_after` does not apply: the native rule never fails"));
+    // A request that is repeated has outdated its basis itself.
+    let is_repeat = view.is_result_of(&change);
+    if !is_repeat {
+        placement_change::check_basis(&view, &change.basis)?;
     }
-    let probation = request.probation.as_deref().map(|text| probation(&view, policy, text)).transpose()?;
+    if is_rehearsed && (!is_repeat || request.survive.is_some()) {
+        let criteria = Criteria { survive: request.survive, allow_looser: request.allow_looser };
+        rehearsal::check(&state, policy, settings, &Scope::Policy(criteria, nodes.clone())).await?;
+    }
 
-    let active = view.active_policy();
-    if policy == active.policy {
-        wait_for_this_node(&state, policy, active.index).await?;
+    // Proposed even if the view already has the result, because the view may be stale.
+    let mut commands = if is_way_out && change.basis.nodes.is_empty() {
+        vec![view.activate_command(policy, Settings::default(), request.replaces, None)]
     } else {
-        wait_for_snapshots(&state, policy, active.index).await?;
-        wait_for_compilation(&state, policy).await?;
-    }
-
-    let settings = requested.settings(&state, &view, policy)?;
-    if faults.is_some() && settings.on_failure == OnFailure::Refuse {
-        return Err(Problem::bad(
-            "automatic rollback is not allowed with `--on-failure refuse`, because it would lift the policy's \
-             constraints: replace `--rollback-after` with `--probation`, or pass `--on-failure fallback`",
-        ));
-    }
-
-    let is_unchanged = (policy, &settings) == (active.policy, view.policy_settings());
-    // A request that is repeated has replaced that version itself.
-    if !is_unchanged {
-        check_version(&view, request.replaces)?;
-    }
-    policy_settings::validate(&state, policy, &settings.config).await?;
-    if request.check || survive.is_some() {
-        super::rehearsal::check(&state, policy, &settings, Criteria { survive, allow_looser }).await?;
-    }
-
-    // A policy accepts no limit while it is active and fails closed.
-    let limit_last =
-        faults.is_some() && active.policy == policy && view.policy_settings().on_failure == OnFailure::Refuse;
-    if policy != Digest::BUILTIN && !limit_last {
-        // Proposed even if the view already has this limit, because the view may be stale.
-        propose(&state, Command::LimitFaults { policy, faults }).await?;
-    }
-
-    let after = (policy != Digest::BUILTIN || request.replaces.is_some()).then_some(active.index);
-    let command = if is_unchanged && probation.is_none() && view.probation().is_some() {
-        Command::EndProbation { index: active.index, failure: None }
-    } else {
-        view.activate_command(policy, settings.clone(), after, probation)
+        placement_change::commands(&view, &change)
     };
-    let mut response = switch(&state, policy, &settings, command).await?;
-    if limit_last {
-        propose(&state, Command::LimitFaults { policy, faults }).await?;
+    let confirms = view.is_active(policy, settings) && nodes.is_empty() && change.probation.is_none();
+    if confirms && view.probation().is_some() {
+        commands.push(Command::EndProbation { index: view.active_policy().index, failure: None });
+    }
+    for command in commands {
+        propose(&state, command).await.map_err(|problem| explain(&state, &change, problem))?;
     }
 
+    let mut response = wait_for_switch(&state, policy, settings).await?;
     response.0.warnings =
         policy_settings::warnings(&state, &state.metadata.view(), policy, &settings.config).await;
     for warning in &response.0.warnings {
@@ -111,26 +90,57 @@ pub(crate) async fn activate(
     Ok(response)
 }
 
-/// Fails if another activation has followed the one on which a change was judged.
-fn check_version(view: &View, judged: Option<u64>) -> Result<(), Problem> {
+/// Validates a request and completes its settings, once the nodes are ready for the policy.
+async fn prepare(
+    state: &AdminState,
+    view: &View,
+    policy: Digest,
+    request: &ActivateRequest,
+    is_rehearsed: bool,
+) -> Result<PlacementChange, Problem> {
+    let ActivateRequest { on_failure, rollback_after, .. } = *request;
+    let requested = Requested { config: request.config.as_deref(), on_failure, rollback_after };
+    let config = requested.config(view, policy)?;
+    let probation = request.probation.as_deref().map(|text| probation(policy, text)).transpose()?;
+    let nodes = placement_change::requested_nodes(view, &request.nodes)?;
+
     let active = view.active_policy();
-    match judged.filter(|version| *version != active.index) {
-        None => Ok(()),
-        Some(version) => Err(Problem::conflict(format!(
-            "the active policy or its configuration has changed from activation {version} to {}, so nothing was \
-             changed: review {}, and try again",
-            active.index,
-            policy_label(view, active.policy)
-        ))),
-    }
+    let (settings, fault_limit) = if !nodes.is_empty() && requested.is_silent_on(view, policy) {
+        (view.policy_settings().clone(), view.fault_limit())
+    } else {
+        if policy == active.policy {
+            wait_for_this_node(state, policy, active.index).await?;
+        } else {
+            wait_for_snapshots(state, policy, active.index).await?;
+            wait_for_compilation(state, policy).await?;
+        }
+
+        let settings = requested.settings(state, view, policy)?;
+        let fault_limit = requested.fault_limit(view, policy, &settings)?;
+        policy_settings::validate(state, policy, &config).await?;
+        (settings, fault_limit)
+    };
+    placement_change::check_single_step(view, policy, &settings, fault_limit, &nodes)?;
+
+    let rehearsed_nodes = if is_rehearsed { placement_change::active_nodes(view) } else { Vec::new() };
+    let expected_nodes = [rehearsed_nodes, request.replaces_nodes.clone()].concat();
+    let basis = placement_change::basis(view, request.replaces, expected_nodes);
+    Ok(PlacementChange { basis, policy, settings, fault_limit, probation, nodes })
 }
 
-fn probation(view: &View, policy: Digest, text: &str) -> Result<Duration, Problem> {
+/// Names what has changed, if that is why a proposal was rejected.
+fn explain(state: &AdminState, change: &PlacementChange, problem: Problem) -> Problem {
+    if problem.detail() != Rejection::StaleDecision.to_string() {
+        return problem;
+    }
+    placement_change::check_basis(&state.metadata.view(), &change.basis).err().unwrap_or(problem)
+}
+
+fn probation(policy: Digest, text: &str) -> Result<Duration, Problem> {
     let period = policies::probation(text).map_err(Problem::bad)?;
     if policy == Digest::BUILTIN {
         return Err(Problem::bad("`probation` does not apply: the native rule never fails"));
     }
-    policy_settings::require_version(view, V17, "a probation")?;
     Ok(period)
 }
 
@@ -149,25 +159,31 @@ fn probation(view: &View, policy: Digest, text: &str) -> Result<Duration, Proble
 )]
 pub(crate) async fn rollback(
     LocalNode(state): LocalNode,
+    audit: Audit,
     body: RawBody,
 ) -> Result<Json<ActivePolicy>, Problem> {
     let request = if body.0.is_empty() { RollbackRequest::default() } else { body.json()? };
     let view = latest_view(&state).await;
     let active = view.active_policy();
-    check_version(&view, request.replaces)?;
+    placement_change::check_basis(&view, &placement_change::basis(&view, request.replaces, Vec::new()))?;
     if let Some(reference) = request.digest
         && !is_active(&view, &reference)?
     {
+        audit.subject(Subject::policy(&view, active.policy));
+        audit.note("already active");
         return Ok(Json(describe(&state, active.policy)));
     }
     let (previous, settings) = view
         .rollback_stack()
         .pop()
         .ok_or_else(|| Problem::conflict("cannot roll back: no policy was active before this one"))?;
+    audit.subject(Subject::policy(&view, previous));
+
     wait_for_this_node(&state, previous, active.index).await?;
     // The index makes concurrent rollbacks take effect only once.
     let command = Command::RollBackPolicy { policy: active.policy, index: active.index, faults: 0 };
-    let mut response = switch(&state, previous, &settings, command).await?;
+    propose(&state, command).await?;
+    let mut response = wait_for_switch(&state, previous, &settings).await?;
     lifted::report(&state, &view, &mut response.0).await;
     Ok(response)
 }
@@ -193,19 +209,16 @@ fn is_active(view: &View, reference: &str) -> Result<bool, Problem> {
     Ok(is_active)
 }
 
-/// Proposes `command` and waits until this node routes with `policy`.
-async fn switch(
+/// Waits until this node routes with `policy`.
+async fn wait_for_switch(
     state: &AdminState,
     policy: Digest,
     settings: &Settings,
-    command: Command,
 ) -> Result<Json<ActivePolicy>, Problem> {
-    propose(state, command).await?;
-
     let deadline = state.env.clock.monotonic() + STEP_TIMEOUT;
     loop {
         let view = state.metadata.view();
-        if view.active_policy().policy != policy || view.policy_settings() != settings {
+        if !view.is_active(policy, settings) {
             let cause = failed_probation(&view).filter(|entry| entry.policy == policy);
             let cause = cause.map_or(CONCURRENT_ACTIVATION.to_owned(), |it| {
                 format!("the policy was rolled back: {}", it.why)

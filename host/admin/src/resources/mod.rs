@@ -14,6 +14,7 @@ mod lifted;
 pub(crate) mod metrics;
 pub(crate) mod nodes;
 pub(crate) mod pins;
+mod placement_change;
 pub(crate) mod placements;
 pub(crate) mod policies;
 pub(crate) mod policy_failures;

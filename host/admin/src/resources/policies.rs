@@ -1,5 +1,6 @@
 //! Lists, pushes and removes policies. A component is validated before it is proposed.
 
+use crate::audit::{Audit, Subject};
 use crate::body::{Json, RawBody};
 use crate::extract::{LocalNode, PathParam, Query};
 use crate::metadata::{latest_view, propose};
@@ -12,13 +13,12 @@ use axum::extract::FromRequestParts;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use headwater_node_admin_api::policies::{
-    AuditAction, AuditEntry, Policy, PolicyComponent, PolicyInputs, PolicyList, PushQuery, PushedPolicy,
-    RemovedPolicy,
+    AuditAction, AuditEntry, ComponentQuery, Policy, PolicyComponent, PolicyInputs, PolicyList, PushQuery,
+    PushedPolicy, RemovedPolicy,
 };
 use headwater_node_metadata::decision::{Config, OnFailure};
-use headwater_node_metadata::version::V16;
 use headwater_node_metadata::{Command, Digest, PolicyChange, View};
-use headwater_node_policy::{CheckError, FuelBudget, MAX_COMPONENT_BYTES, Policies, Report};
+use headwater_node_policy::{CheckError, MAX_COMPONENT_BYTES, Policies, Report};
 use http::StatusCode;
 use http::request::Parts;
 use std::cell::LazyCell;
@@ -86,7 +86,9 @@ pub(crate) async fn list(LocalNode(state): LocalNode) -> Json<PolicyList> {
 }
 
 fn audit_log(view: &View) -> Vec<AuditEntry> {
+    let kept = kept_settings(view);
     let entries = view.audit_with_settings().map(|(entry, settings)| {
+        let config = settings.and_then(|settings| settings.config);
         let (change, faults) = match entry.change {
             PolicyChange::Put => (AuditAction::Pushed, None),
             PolicyChange::Refused => (AuditAction::Rejected, None),
@@ -110,6 +112,9 @@ fn audit_log(view: &View) -> Vec<AuditEntry> {
             why: (!entry.why.is_empty()).then(|| entry.why.to_string()),
             on_failure: settings.and_then(|it| it.on_failure).map(policy_settings::failure_mode),
             config_digest: settings.map(|it| it.config.map(|digest| digest.to_string()).unwrap_or_default()),
+            config_kept: kept
+                .iter()
+                .any(|kept| kept.policy == entry.policy && Some(kept.config.digest()) == config),
         }
     });
     entries.collect()
@@ -120,18 +125,31 @@ fn audit_log(view: &View) -> Vec<AuditEntry> {
     get,
     path = "/admin/policies/{policy}/component",
     operation_id = "policyComponent",
-    params(PolicyParam),
+    params(PolicyParam, ComponentQuery),
     responses((status = 200, body = PolicyComponent, description = "The stored policy."), NotFound, Conflict),
 )]
 pub(crate) async fn component(
     LocalNode(state): LocalNode,
     PathParam(reference): PathParam,
+    Query(query): Query<ComponentQuery>,
 ) -> Result<Json<PolicyComponent>, Problem> {
     let view = latest_view(&state).await;
     let policy = view
         .policy(resolve(&view, &reference)?)
         .ok_or_else(|| Problem::conflict("the native rule has no component: name a stored policy"))?;
-    let (config, on_failure) = last_settings(&view, policy.digest);
+
+    let mut kept = kept_settings(&view).into_iter().filter(|kept| kept.policy == policy.digest);
+    let settings = match &query.config {
+        None => kept.next(),
+        Some(wanted) => Some(kept.find(|kept| kept.config.digest().to_string() == *wanted).ok_or_else(|| {
+            Problem::absent(format!(
+                "the cluster keeps no configuration `{wanted}` of `{}`: give a whole `config_digest` for which the \
+                 audit log has `config_kept`",
+                policy.name
+            ))
+        })?),
+    };
+    let (config, on_failure) = settings.map(|kept| (kept.config, kept.on_failure)).unwrap_or_default();
 
     Ok(Json(PolicyComponent {
         name: policy.name.to_string(),
@@ -142,18 +160,26 @@ pub(crate) async fn component(
     }))
 }
 
-fn last_settings(view: &View, policy: Digest) -> (Config, Option<OnFailure>) {
-    let active = view.active_policy();
-    if active.policy == policy {
-        let settings = view.policy_settings();
-        return (settings.config.clone(), Some(settings.on_failure));
+/// The settings with which a stored policy runs or has run.
+struct KeptSettings {
+    policy: Digest,
+    config: Config,
+    /// `None` for the shadow.
+    on_failure: Option<OnFailure>,
+}
+
+/// Those of the active policy, of the shadow, and of earlier activations.
+fn kept_settings(view: &View) -> Vec<KeptSettings> {
+    let mut kept = Vec::new();
+    for (policy, settings) in view.kept_activations() {
+        kept.push(KeptSettings { policy, config: settings.config, on_failure: Some(settings.on_failure) });
     }
-    if active.shadow == Some(policy) {
-        return (view.shadow_config().clone(), None);
+    if let Some(policy) = view.active_policy().shadow {
+        kept.insert(1, KeptSettings { policy, config: view.shadow_config().clone(), on_failure: None });
     }
 
-    let last = view.rollback_stack().into_iter().rfind(|(earlier, _)| *earlier == policy);
-    last.map(|(_, settings)| (settings.config, Some(settings.on_failure))).unwrap_or_default()
+    kept.retain(|kept| view.policy(kept.policy).is_some());
+    kept
 }
 
 /// Push a policy
@@ -173,12 +199,13 @@ fn last_settings(view: &View, policy: Digest) -> (Config, Option<OnFailure>) {
 )]
 pub(crate) async fn push(
     LocalNode(state): LocalNode,
+    audit: Audit,
     PolicyName(name): PolicyName,
     Query(query): Query<PushQuery>,
     body: Result<RawBody, Problem>,
 ) -> Result<(StatusCode, Json<PushedPolicy>), Problem> {
     let RawBody(component) = body.map_err(explain_size_limit)?;
-    store(&state, name, component, &query).await
+    store(&state, &audit, name, component, &query).await
 }
 
 /// A component that exceeds the limit of a request body does not reach the validation.
@@ -194,20 +221,15 @@ fn explain_size_limit(problem: Problem) -> Problem {
 /// Validates a component and adds it to the metadata.
 pub(crate) async fn store(
     state: &AdminState,
+    audit: &Audit,
     name: String,
     component: Bytes,
     query: &PushQuery,
 ) -> Result<(StatusCode, Json<PushedPolicy>), Problem> {
-    let checked = validate(state, &name, &component, query.trusted).await?;
-    if checked.configurable {
-        policy_settings::require_finalized(&*latest_view(state).await, "headwater:policy@0.3.0")?;
-    }
-    if FuelBudget::of(&component) != Ok(FuelBudget::STANDARD) {
-        policy_settings::require_version(&*latest_view(state).await, V16, "a policy with a fuel budget")?;
-    }
-
-    let Report { description, size, .. } = checked;
+    let Report { description, size, .. } = validate(state, &name, &component, query.trusted).await?;
     let digest = headwater_node_policy::digest_of(&component);
+    audit.argument("digest", digest.to_string());
+
     let view = state.metadata.view();
     let replaces_default = view.policy_by_name(&name).is_some_and(|policy| policy.digest.is_default_policy());
     if replaces_default && !digest.is_default_policy() {
@@ -303,9 +325,13 @@ async fn reject(state: &AdminState, name: &str, component: &[u8], error: &CheckE
 )]
 pub(crate) async fn remove(
     LocalNode(state): LocalNode,
+    audit: Audit,
     PathParam(reference): PathParam,
 ) -> Result<Json<RemovedPolicy>, Problem> {
     let policy = resolve(&*latest_view(&state).await, &reference)?;
+    audit.subject(Subject::PolicyName(reference));
+    audit.argument("digest", policy.to_string());
+
     propose(&state, Command::RemovePolicy { policy }).await?;
     Ok(Json(RemovedPolicy { digest: policy.to_string(), removed: true }))
 }
@@ -348,6 +374,7 @@ impl FromRequestParts<RouterState> for PolicyName {
     async fn from_request_parts(parts: &mut Parts, state: &RouterState) -> Result<Self, Problem> {
         let PathParam(name) = PathParam::from_request_parts(parts, state).await?;
         check_policy_name(&name).map_err(Problem::bad)?;
+        Audit::of(&parts.extensions).unwrap_or_default().subject(Subject::PolicyName(name.clone()));
         Ok(Self(name))
     }
 }

@@ -13,7 +13,6 @@ use headwater_node_admin_api::preview::{Preview, PreviewNode, PreviewRequest};
 use headwater_node_admin_api::rehearsal::RehearsalStep;
 use headwater_node_control::rebalance::PlanError;
 use headwater_node_control::{figures, preview};
-use headwater_node_metadata::version::V16;
 use headwater_node_metadata::{Digest, NodeId, Stream, View};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -100,7 +99,7 @@ fn describe(policy: Digest, streams: u64, preview: &preview::Preview, warnings: 
     let before = assigned.iter().map(|(owner, stream)| (stream.id, *owner));
     let after = assigned.iter().map(|(owner, stream)| (stream.id, target(*owner, stream)));
 
-    let missing = traffic.missing.first().filter(|_| view.version() >= V16);
+    let missing = traffic.missing.first();
     let missing =
         missing.map(|node| format!("node {node} did not report its traffic, so the figures are incomplete"));
     let first = |what, id, reason: &str| Some(format!("first {what}: {}: {reason}", view.stream(id)?.name));

@@ -1,6 +1,7 @@
 //! Tries a policy on the cluster's streams and recent requests.
 
 use super::nodes;
+use super::placement_change::{self, Nodes};
 use super::policies::{resolve, run_validation};
 use crate::body::Json;
 use crate::extract::{LocalNode, PathParam, Query};
@@ -12,10 +13,11 @@ use crate::{AdminState, Problem, policy_settings};
 use headwater_node_admin_api::difference::RehearsalDifference;
 use headwater_node_admin_api::outages::{Outage, Survive};
 use headwater_node_admin_api::rehearsal::{
-    NodeChange, Regression, RegressionKind, Rehearsal, RehearsalQuery, RehearsalRequest, RehearsalStep,
+    Evacuation, Regression, RegressionKind, Rehearsal, RehearsalQuery, RehearsalRequest, RehearsalStep,
     SampleCursor,
 };
-use headwater_node_admin_api::values;
+use headwater_node_admin_api::stream_groups;
+use headwater_node_control::preview;
 use headwater_node_metadata::decision::Settings;
 use headwater_node_metadata::{Digest, Node, NodeId, View};
 use headwater_node_peer::PerNode;
@@ -28,6 +30,7 @@ use std::time::Duration;
 // The time of one step.
 const PLACEMENT_TIME: Duration = Duration::from_secs(2);
 const ROUTING_TIME: Duration = Duration::from_secs(1);
+const EVACUATION_TIME: Duration = Duration::from_secs(1);
 
 /// What a policy must do to pass, besides breaking nothing.
 #[derive(Clone, Copy, Default)]
@@ -40,88 +43,43 @@ pub(crate) struct Criteria {
 
 /// What a rehearsal tries.
 pub(crate) enum Scope {
-    /// The streams, the requests and all outages.
-    Policy(Criteria, NodeChanges),
+    /// The streams, the requests and all outages, together with these changes of nodes.
+    Policy(Criteria, Nodes),
     /// Only the drain of this node.
     Drain(NodeId),
     /// Only the change that gives a node this state.
     Change(Box<Node>),
 }
 
-/// The states that nodes would get, in order, before and after an activation.
-#[derive(Default)]
-pub(crate) struct NodeChanges {
-    before: Vec<Node>,
-    after: Vec<Node>,
-}
-
 impl Scope {
     fn of(view: &View, request: &RehearsalRequest) -> Result<Scope, Problem> {
-        let changes = NodeChanges::of(view, request)?;
-        let is_alone = changes.before.is_empty() && changes.after.is_empty();
-        match (request.survive, request.drain, &request.change) {
-            (survive, None, None) => {
-                Ok(Scope::Policy(Criteria { survive, allow_looser: request.allow_looser }, changes))
+        match (request.survive, request.drain, &request.change, &request.nodes[..]) {
+            (survive, None, None, changes) => {
+                let criteria = Criteria { survive, allow_looser: request.allow_looser };
+                Ok(Scope::Policy(criteria, placement_change::requested_nodes(view, changes)?))
             }
-            (None, Some(node), None) if is_alone => Ok(Scope::Drain(nodes::find(view, NodeId(node))?.id)),
-            (None, None, Some(change)) if is_alone => Ok(Scope::Change(Box::new(changed(view, change)?))),
+            (None, Some(node), None, []) => Ok(Scope::Drain(nodes::find(view, NodeId(node))?.id)),
+            (None, None, Some(change), []) => {
+                let node = nodes::find(view, NodeId(change.node))?;
+                Ok(Scope::Change(Box::new(placement_change::node_settings(change)?.applied_to(node))))
+            }
             _ => Err(Problem::bad(
-                "`survive`, `drain` and `change` exclude each other, and the last two exclude `nodes_before` and \
-                 `nodes_after`: set only one of them",
+                "`survive`, `drain` and `change` exclude each other, and the last two exclude `nodes`: set only one \
+                 of them",
             )),
         }
     }
 
-    /// The states on the way from `active`, and the one in which all changes are made.
-    fn views(&self, active: &View, policy: Digest, settings: &Settings) -> (Vec<View>, View) {
-        let (before, after): (&[Node], &[Node]) = match self {
-            Scope::Policy(_, changes) => (&changes.before, &changes.after),
-            Scope::Drain(_) | Scope::Change(_) => (&[], &[]),
-        };
-
-        let mut between = Vec::<View>::new();
-        for node in before {
-            between.push(between.last().unwrap_or(active).with_node(node.clone()));
+    /// `active` after the change.
+    fn next_view(&self, active: &View, policy: Digest, settings: &Settings) -> Result<View, Problem> {
+        let mut next = active.with_policy(policy, settings.clone());
+        if let Scope::Policy(_, changes) = self {
+            for (id, change) in changes {
+                next = next.with_node(change.applied_to(nodes::find(active, *id)?));
+            }
         }
-
-        let mut last = between.last().unwrap_or(active).with_policy(policy, settings.clone());
-        for node in after {
-            let next = last.with_node(node.clone());
-            between.push(std::mem::replace(&mut last, next));
-        }
-        (between, last)
+        Ok(next)
     }
-}
-
-impl NodeChanges {
-    fn of(view: &View, request: &RehearsalRequest) -> Result<NodeChanges, Problem> {
-        // Each change costs a view, and a call of the policy for every stream and node.
-        if request.nodes_before.len() + request.nodes_after.len() > 3 * view.nodes().count() {
-            return Err(Problem::bad(
-                "too many changes: a rehearsal takes three for each node of the cluster",
-            ));
-        }
-
-        let mut view = view.clone();
-        let mut resolve = |changes: &[NodeChange]| {
-            let nodes = changes.iter().map(|change| {
-                let node = changed(&view, change)?;
-                view = view.with_node(node.clone());
-                Ok(node)
-            });
-            nodes.collect::<Result<_, Problem>>()
-        };
-        Ok(NodeChanges { before: resolve(&request.nodes_before)?, after: resolve(&request.nodes_after)? })
-    }
-}
-
-fn changed(view: &View, change: &NodeChange) -> Result<Node, Problem> {
-    let mut node = nodes::find(view, NodeId(change.node))?.clone();
-    node.slots = change.slots.unwrap_or(node.slots);
-    if let Some(labels) = &change.labels {
-        node.labels = values::label_table(labels.clone()).map_err(Problem::bad)?.into();
-    }
-    Ok(node)
 }
 
 /// Find what a policy would break, and which rules it would lift
@@ -151,36 +109,48 @@ pub(crate) async fn run(
     let scope = Scope::of(&view, &request)?;
     let RehearsalRequest { on_failure, rollback_after, .. } = request;
     let requested = Requested { config: request.config.as_deref(), on_failure, rollback_after };
-    let is_active =
-        policy == view.active_policy().policy && requested.config.is_none() && on_failure.is_none();
-    let settings = match scope {
-        // Validating the active policy again would delay every change of a node.
-        Scope::Drain(_) | Scope::Change(_) if is_active => view.policy_settings().clone(),
-        _ => policy_settings::prepare(&state, &view, policy, requested).await?,
+    let is_about_nodes = !request.nodes.is_empty() || !matches!(scope, Scope::Policy(..));
+    let (settings, fault_limit) = if is_about_nodes && requested.is_silent_on(&view, policy) {
+        (view.policy_settings().clone(), view.fault_limit())
+    } else {
+        let settings = policy_settings::prepare(&state, &view, policy, requested).await?;
+        let fault_limit = requested.fault_limit(&view, policy, &settings)?;
+        (settings, fault_limit)
     };
+    if let Scope::Policy(_, nodes) = &scope {
+        placement_change::check_single_step(&view, policy, &settings, fault_limit, nodes)?;
+    }
 
     let rehearsal = match query.step {
         Some(from) => step(&state, policy, &settings, &scope, from).await?,
         None => rehearse(&state, policy, &settings, &scope).await?,
     };
-    Ok(Json(rehearsal))
+    Ok(Json(Rehearsal { rollback_after: Some(fault_limit.unwrap_or(0)), ..rehearsal }))
 }
 
-/// Fails unless the policy passes a rehearsal.
+/// Fails unless the change passes a rehearsal.
 pub(crate) async fn check(
     state: &AdminState,
     policy: Digest,
     settings: &Settings,
-    criteria: Criteria,
+    scope: &Scope,
 ) -> Result<(), Problem> {
     let Rehearsal { summary, active, regressions, causes, .. } =
-        rehearse(state, policy, settings, &Scope::Policy(criteria, NodeChanges::default())).await?;
-    let Some(first) = regressions.first().and_then(|it| it.examples.first()) else { return Ok(()) };
+        rehearse(state, policy, settings, scope).await?;
+    let Some(first) = regressions.first().and_then(|regression| regression.examples.first()) else {
+        return Ok(());
+    };
+
     let cause = causes.first().map(|cause| format!(" Likely cause: {cause}.")).unwrap_or_default();
-    let only_lifts = regressions.iter().all(|it| it.kind.is_lift());
-    let remedy = if only_lifts { "Set `allow_looser`" } else { "Omit `check` and `survive`" };
+    let only_lifts = regressions.iter().all(|regression| regression.kind.is_lift());
+    let (remedy, flag) = if only_lifts {
+        ("Set `allow_looser`", "--allow-looser")
+    } else {
+        ("Set `check` to false and omit `survive`", "--force")
+    };
     Err(Problem::conflict(format!(
-        "rehearsal failed, so {active} is still active: {summary}, such as {}: {}.{cause} {remedy} to activate it anyway",
+        "rehearsal failed, so {active} is still active: {summary}, such as {}: {}.{cause} {remedy} to activate it \
+         anyway, or pass {flag} to a command of release 0.3.0 or later",
         first.input, first.reason
     )))
 }
@@ -210,13 +180,13 @@ pub(crate) async fn step(
     from: RehearsalStep,
 ) -> Result<Rehearsal, Problem> {
     let active = View::clone(&state.metadata.view());
-    let (between, next) = scope.views(&active, policy, settings);
+    let next = scope.next_view(&active, policy, settings)?;
     if active.has_candidate() && !next.has_candidate() {
         return Err(Problem::conflict("no node would accept streams: leave slots to one that is running"));
     }
 
     let next = Arc::new(next);
-    let streams = try_streams(state, &active, between, &next, scope, from.streams);
+    let streams = try_streams(state, &active, &next, scope, from.streams);
     let reports = async {
         match scope {
             Scope::Policy(..) => Some(state.peers.request_classes(&ClassFilter::All).await),
@@ -235,15 +205,29 @@ pub(crate) async fn step(
         requests = compared.await?.map_err(|error| Problem::conflict(error.to_string()))?;
     }
 
-    if matches!(scope, Scope::Policy(Criteria { allow_looser: true, .. }, _)) {
-        streams.regressions.retain(|it| !it.kind.is_lift());
-        requests.regressions.retain(|it| !it.kind.is_lift());
+    let allows_looser = matches!(scope, Scope::Policy(Criteria { allow_looser: true, .. }, _));
+    if allows_looser {
+        streams.regressions.retain(|regression| !regression.kind.is_lift());
     }
+    // A request that is admitted only because it now finds a node was not banned.
+    if allows_looser || active.is_active(policy, settings) {
+        requests.regressions.retain(|regression| !regression.kind.is_lift());
+    }
+
+    let mut stream_groups = std::mem::take(&mut streams.stream_groups);
+    for group in requests.stream_groups.drain(..) {
+        stream_groups::add(&mut stream_groups, group);
+    }
+
+    let is_first = from == RehearsalStep::default();
+    let evacuation = if is_first { count_evacuation(state, &active, &next, scope).await? } else { None };
 
     let is_clean = streams.regressions.is_empty() && requests.regressions.is_empty();
     let remaining = streams.remaining + requests.remaining;
     let has_warned = from.has_warned
-        || [&streams, &requests].iter().any(|it| !it.warnings.is_empty() || !it.lifted.is_empty());
+        || !stream_groups.is_empty()
+        || !requests.warnings.is_empty()
+        || !requests.lifted.is_empty();
     let next_step = RehearsalStep { streams: streams.cursor, requests: requests.cursor, has_warned };
     let mut verdict =
         format!("{} {}", policy_label(&active, policy), summary(&streams, &requests, has_warned));
@@ -257,7 +241,10 @@ pub(crate) async fn step(
         summary: verdict,
         active: policy_label(&active, active.active_policy().policy),
         active_version: Some(active.active_policy().index),
+        active_nodes: placement_change::active_nodes(&active),
+        config: Some(settings.config.text().to_owned()),
         on_failure: Some(policy_settings::failure_mode(settings.on_failure)),
+        rollback_after: None,
         streams: streams.cursor.tried,
         requests: requests.cursor.tried,
         causes: rehearsal::likely_causes(&next, &streams, &requests),
@@ -266,37 +253,51 @@ pub(crate) async fn step(
         warnings: [
             policy_settings::warnings(state, &next, policy, &settings.config).await,
             requests.warnings,
-            streams.warnings,
+            stream_groups::warnings(&stream_groups),
         ]
         .concat(),
         lockouts: requests.lockouts,
-        lifted: [requests.lifted, streams.lifted].concat(),
+        lifted: [requests.lifted, stream_groups::lifted(&stream_groups)].concat(),
+        stream_groups,
+        evacuation,
         caveats: requests.caveats,
         regressions: [streams.regressions, requests.regressions].concat(),
         gaps: [streams.gaps, requests.gaps].concat(),
         outages: streams.outages,
         scenario: streams.scenario,
-        unsafe_change: streams.unsafe_change,
         remaining,
         next_step: (is_clean && remaining > 0).then(|| next_step.to_string()),
     })
 }
 
-pub(super) fn known_requests(state: &AdminState, reports: PerNode<ClassReport>) -> Requests {
+pub(crate) fn known_requests(state: &AdminState, reports: PerNode<ClassReport>) -> Requests {
     Requests { reports, here: state.node, forwards: state.frontend.forwards() }
+}
+
+async fn count_evacuation(
+    state: &AdminState,
+    active: &View,
+    next: &View,
+    scope: &Scope,
+) -> Result<Option<Evacuation>, Problem> {
+    let next = match scope {
+        Scope::Policy(..) => next,
+        Scope::Change(node) => &next.with_node(Node::clone(node)),
+        Scope::Drain(_) => return Ok(None),
+    };
+    compare(state, active, next, EVACUATION_TIME, preview::evacuation).await
 }
 
 /// The outages of the active policy, as far as one step gets.
 pub(crate) async fn active_outages(state: &AdminState, view: &View) -> Result<Vec<Outage>, Problem> {
-    let scope = Scope::Policy(Criteria::default(), NodeChanges::default());
-    let streams = try_streams(state, view, Vec::new(), view, &scope, SampleCursor::default()).await?;
+    let scope = Scope::Policy(Criteria::default(), Nodes::new());
+    let streams = try_streams(state, view, view, &scope, SampleCursor::default()).await?;
     Ok(streams.outages)
 }
 
 async fn try_streams(
     state: &AdminState,
     active: &View,
-    between: Vec<View>,
     next: &View,
     scope: &Scope,
     from: SampleCursor,
@@ -320,11 +321,11 @@ async fn try_streams(
 
     let streams = compare(state, active, next, PLACEMENT_TIME, move |policies, active, next, has_time| {
         let Some(node) = options.drain else {
-            return rehearsal::placements(policies, active, &between, next, options, from, has_time);
+            return rehearsal::placements(policies, active, next, options, from, has_time);
         };
         let active = active.with_node_in_service(node);
         let next = next.with_node_in_service(node);
-        rehearsal::placements(policies, &active, &[], &next, options, from, has_time)
+        rehearsal::placements(policies, &active, &next, options, from, has_time)
     });
     let mut streams = streams.await?;
 
@@ -366,7 +367,7 @@ fn quorum_warning(outages: &[Outage], survive: Survive) -> Option<String> {
 }
 
 /// Runs `work` on a blocking thread. Its time starts when it first asks, so it always tries something.
-pub(super) async fn compare<T: Send + 'static>(
+pub(crate) async fn compare<T: Send + 'static>(
     state: &AdminState,
     active: &View,
     next: &View,
@@ -409,7 +410,6 @@ fn summary(streams: &Findings, requests: &Findings, has_warned: bool) -> String 
         RegressionKind::Rejected => format!("reject {count} of {requests}"),
         RegressionKind::Admitted => "admit requests that are rejected now".to_owned(),
         RegressionKind::Permitted => format!("permit a forbidden node for {count} of {streams}"),
-        RegressionKind::Interim => format!("disturb {count} of {streams} between two changes"),
         _ => format!("fail on {count} of {requests}"),
     });
     match Vec::from_iter(effects).join(" and ").as_str() {

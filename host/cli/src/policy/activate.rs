@@ -5,12 +5,12 @@ use super::manage::print_active;
 use crate::client::{AdminClient, decode};
 use crate::output::format::{cell, sanitize};
 use crate::output::{out, print_json};
-use crate::rehearsal::{self, Attempt, PROGRESS_INTERVAL, outages, render};
+use crate::rehearsal::{self, PROGRESS_INTERVAL, outages, render};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use headwater_node_admin_api::outages::Survive;
 use headwater_node_admin_api::policies::{self, ActivateRequest, FailureMode, PolicyList};
-use headwater_node_admin_api::rehearsal::{Rehearsal, RehearsalRequest};
+use headwater_node_admin_api::rehearsal::Rehearsal;
 use headwater_node_admin_api::values::show_duration;
 use headwater_node_env::Env;
 use serde_json::Value;
@@ -37,13 +37,12 @@ pub(crate) struct ActivationFlags {
     /// Configuration file. Defaults to the active configuration if the active policy has the same name.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Whether the native rule decides or the stream is refused when the policy fails. The default is `refuse`, or
-    /// `fallback` with --rollback-after. A policy on interface 0.2.0 keeps the mode of the active policy with its name,
-    /// and otherwise gets `fallback`.
+    /// Whether the native rule decides or the stream is refused when the policy fails. The default is `refuse`. A
+    /// policy on interface 0.2.0 keeps the mode of the active policy with its name, and otherwise gets `fallback`.
     #[arg(long, value_name = "fallback|refuse")]
     pub on_failure: Option<FailureMode>,
-    /// Roll back automatically after this many faults within a minute on any one node, or never if it is 0.
-    /// Defaults to the active limit if the active policy has the same name, unless the failure mode is `refuse`.
+    /// Roll back automatically after this many faults within a minute on any one node, or never if it is 0. It needs
+    /// `--on-failure fallback`, and then defaults to the active limit if the active policy has the same name.
     #[arg(long, value_name = "FAULTS")]
     rollback_after: Option<u32>,
     /// For this long, roll back if the policy refuses or fails to place a stream that the previous one would have
@@ -116,20 +115,14 @@ pub(crate) async fn rehearse_and_activate(
     let Activation { policy, config, flags, plan } = activation;
     let ActivationFlags { on_failure, rollback_after, survive, allow_looser, force, dry_run, .. } = *flags;
     let probation = flags.probation.map(show_duration);
-    let trial = RehearsalRequest {
-        config: config.clone(),
-        on_failure,
-        rollback_after,
-        allow_looser,
-        survive,
-        ..RehearsalRequest::default()
-    };
     let mut request = ActivateRequest {
         digest: policy,
         rollback_after,
         config,
         on_failure,
         probation,
+        // The rehearsal runs from here, in steps that show their progress.
+        check: Some(false),
         ..ActivateRequest::default()
     };
 
@@ -139,13 +132,10 @@ pub(crate) async fn rehearse_and_activate(
     }
 
     let all_steps = !force || flags.export.is_some();
-    let (body, rehearsal) = match rehearsal::run(client, env, &request.digest, &trial, all_steps).await? {
-        Attempt::Done(body, rehearsal) => (body, *rehearsal),
-        Attempt::Failed(error) if !force => return Err(error),
-        Attempt::Failed(error) => {
-            note!("warning: {error:#}");
-            return activate(client, &request, &[], responses, as_json).await;
-        }
+    let trial = ActivateRequest { allow_looser, survive, ..request.clone() };
+    let Some((body, rehearsal)) = rehearsal::run_activation(client, env, trial, force, all_steps).await?
+    else {
+        return activate(client, &request, &[], responses, as_json).await;
     };
 
     let is_blocked = !force && !rehearsal.passed;
@@ -157,7 +147,7 @@ pub(crate) async fn rehearse_and_activate(
         false if dry_run => out!("{}", render(&rehearsal)),
         _ => note!("{}", render(&rehearsal)),
     }
-    match plan.filter(|_| !as_json).map(|plan| plan.text(rehearsal.on_failure)) {
+    match plan.filter(|_| !as_json).map(|plan| plan.text(&rehearsal)) {
         Some(plan) if dry_run => out!("{plan}"),
         Some(plan) => note!("{plan}"),
         None => {}
@@ -177,9 +167,9 @@ pub(crate) async fn rehearse_and_activate(
         return Ok(());
     }
 
-    // A plan is older than its rehearsal. A node of release 0.1.7 reports no version, and accepts none.
-    request.replaces =
-        rehearsal.active_version.map(|version| plan.map_or(version, |plan| plan.active_version));
+    // A plan is older than its rehearsal.
+    request.replaces = plan.map(|plan| plan.active_version).or(rehearsal.active_version);
+    request.replaces_nodes = rehearsal.active_nodes;
     // The name may select another upload by now.
     request.digest = rehearsal.digest;
     wait_for_compilation(client, env, &request.digest)
@@ -189,10 +179,10 @@ pub(crate) async fn rehearse_and_activate(
 }
 
 fn remedy(rehearsal: &Rehearsal) -> &'static str {
-    match &rehearsal.regressions[..] {
-        [] => "this node's release cannot finish a rehearsal; upgrade it, or activate with --force",
-        all if all.iter().all(|it| it.kind.is_lift()) => "keep those rules, or lift them with --allow-looser",
-        _ => "correct the policy, or activate it anyway with --force",
+    if rehearsal.regressions.iter().all(|regression| regression.kind.is_lift()) {
+        "keep those rules, or lift them with --allow-looser"
+    } else {
+        "correct the policy, or activate it anyway with --force"
     }
 }
 

@@ -90,7 +90,7 @@ pub(crate) enum ClusterCommand {
     Activate(activate::ActivateArgs),
     /// Evaluate a policy alongside the active one without applying its decisions, or show the results.
     Shadow {
-        /// Policy digest, digest prefix or name.
+        /// Policy digest, digest prefix or name. Otherwise a path as for `deploy`, which is built, tested and pushed.
         policy: Option<String>,
         /// Configuration file. Defaults to the active configuration if the active policy has the same name.
         #[arg(long, value_name = "FILE", requires = "policy", conflicts_with = "stop")]
@@ -107,8 +107,13 @@ pub(crate) enum ClusterCommand {
         /// rollback. A digest, a digest prefix, or a name that the active policy does not share with others.
         policy: Option<String>,
     },
-    /// Print the configuration of the active policy.
-    Config,
+    /// Print the configuration of the active policy, or an earlier one.
+    ///
+    /// The cluster keeps those to which rollbacks would return, and those that the last 16 rollbacks have replaced.
+    Config {
+        /// The digest of a configuration, from the column CONFIG of `policy log`.
+        digest: Option<String>,
+    },
     /// Save a stored policy in the current directory, to test it offline.
     ///
     /// It writes NAME.wasm and, if the policy has a configuration, NAME.config. It overwrites no file, and prints the

@@ -88,10 +88,7 @@ async fn run_on_cluster(command: ClusterCommand, admin: &AdminFlags, env: Env) -
             manage::push(&client.timeout(ROLLOUT_TIMEOUT), component, &name, trusted, as_json).await?;
         }
         ClusterCommand::Shadow { policy: Some(policy), config, .. } => {
-            let config = read_config(config)?;
-            let client = client.timeout(ROLLOUT_TIMEOUT);
-            activate::wait_for_compilation(&client, &env, &policy).await?;
-            shadow::start(&client, policy, config, as_json).await?;
+            shadow::start(&client.timeout(ROLLOUT_TIMEOUT), &env, policy, config.as_deref(), as_json).await?;
         }
         ClusterCommand::Shadow { policy: None, stop, .. } => {
             shadow::show_or_stop(&client.timeout(ROLLOUT_TIMEOUT), stop, as_json).await?;
@@ -103,7 +100,8 @@ async fn run_on_cluster(command: ClusterCommand, admin: &AdminFlags, env: Env) -
         ClusterCommand::Rollback { policy } => {
             manage::rollback(&client.timeout(ROLLOUT_TIMEOUT), policy, as_json).await?;
         }
-        ClusterCommand::Config => config::run(&client, as_json).await?,
+        ClusterCommand::Config { digest: None } => config::run(&client, as_json).await?,
+        ClusterCommand::Config { digest: Some(digest) } => config::earlier(&client, &digest, as_json).await?,
         ClusterCommand::Pull { policy } => pull::run(&client, &env, policy, as_json).await?,
         ClusterCommand::Routes => routes::run(&client, as_json).await?,
         ClusterCommand::Log { export: Some(id), .. } => failures::export(&client, &id, as_json).await?,

@@ -1,29 +1,54 @@
 //! `headwater policy shadow`.
 
+use super::activate::wait_for_compilation;
+use super::deploy;
+use super::files::read_config;
 use super::manage::print_result;
 use super::routes::TERMINAL_ROWS;
 use crate::client::{AdminClient, decode};
 use crate::output::format::{cell, plural};
 use crate::output::{self, out, print_json, print_table};
+use headwater_node_admin_api::policies::PolicyList;
 use headwater_node_admin_api::routes::last_seen;
 use headwater_node_admin_api::shadow::{
     ShadowClass, ShadowPolicy, ShadowReport, ShadowRequest, ShadowStart, Tally,
 };
+use headwater_node_env::Env;
 use std::collections::BTreeMap;
+use std::path::Path;
 
 const PATH: &str = "/admin/policies/shadow";
 
 pub(crate) async fn start(
     client: &AdminClient,
+    env: &Env,
     policy: String,
-    config: Option<String>,
+    config_file: Option<&Path>,
     as_json: bool,
 ) -> anyhow::Result<()> {
-    let body = client.submit(PATH, &ShadowRequest { digest: policy, config }).await?;
+    let cluster: PolicyList = decode(&client.get("/admin/policies").await?)?;
+    let (digest, config) = if is_path(env, &cluster, &policy) {
+        let release = deploy::push(client, env, &cluster, Path::new(&policy), config_file).await?;
+        (release.digest, release.config)
+    } else {
+        (policy, config_file.map(|file| read_config(env, Some(file))).transpose()?)
+    };
+    wait_for_compilation(client, env, &digest).await?;
+
+    let config = config.map(|config| config.text().to_owned());
+    let body = client.submit(PATH, &ShadowRequest { digest, config }).await?;
     let ShadowPolicy { digest, name } = decode(&body)?;
     let message = format!("{name} is the shadow policy; see its results with `headwater policy shadow`");
     print_result(&body, &digest, &message, as_json);
     Ok(())
+}
+
+/// A stored policy takes precedence over a file or directory with its name.
+fn is_path(env: &Env, cluster: &PolicyList, reference: &str) -> bool {
+    let is_stored = cluster.policies.iter().any(|policy| policy.name == reference);
+    let path = Path::new(reference);
+    !is_stored
+        && (reference.contains(['/', ':', '.']) || reference == "builtin" || env.disk.list(path).is_ok())
 }
 
 pub(crate) async fn show_or_stop(client: &AdminClient, stop: bool, as_json: bool) -> anyhow::Result<()> {

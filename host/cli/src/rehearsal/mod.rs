@@ -6,8 +6,8 @@ pub(crate) mod survival;
 use crate::client::{AdminClient, decode};
 use crate::output::format::sanitize;
 use crate::paths;
-use anyhow::Result;
-use headwater_node_admin_api::policies::PolicyList;
+use anyhow::{Result, bail};
+use headwater_node_admin_api::policies::{ActivateRequest, PolicyList};
 use headwater_node_admin_api::rehearsal::{FIRST_STEP, RegressionKind, Rehearsal, RehearsalRequest};
 use headwater_node_env::Env;
 use http::StatusCode;
@@ -16,14 +16,14 @@ use std::time::Duration;
 
 pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-pub(crate) enum Attempt {
+enum Attempt {
     Done(Value, Box<Rehearsal>),
     /// There is no verdict, but an activation may still succeed.
     Failed(anyhow::Error),
 }
 
 /// Runs the first step, or all of them. Fails if the activation would fail in the same way.
-pub(crate) async fn run(
+async fn run(
     client: &AdminClient,
     env: &Env,
     policy: &str,
@@ -38,6 +38,11 @@ pub(crate) async fn run(
             Err(error) if status == StatusCode::CONFLICT || status.is_server_error() => {
                 return Ok(Attempt::Failed(error.context("cannot rehearse")));
             }
+            Err(error) if !request.nodes.is_empty() && error.to_string().contains("unknown field") => {
+                bail!(
+                    "this node's release cannot rehearse changes of nodes: pass an upgraded one as --admin"
+                );
+            }
             result => result?,
         };
 
@@ -51,7 +56,10 @@ pub(crate) async fn run(
             response["gaps"] = rehearsal.gaps.clone().into();
             response["warnings"] = rehearsal.warnings.clone().into();
             response["lifted"] = rehearsal.lifted.clone().into();
+            response["stream_groups"] = json!(rehearsal.stream_groups);
+            response["evacuation"] = json!(rehearsal.evacuation);
             response["active_version"] = rehearsal.active_version.into();
+            response["active_nodes"] = json!(rehearsal.active_nodes);
             response["difference"] = json!(rehearsal.difference);
             response["outages"] = json!(rehearsal.outages);
             response["scenario"] = json!(rehearsal.scenario);
@@ -63,6 +71,36 @@ pub(crate) async fn run(
         // The name may select another upload by now.
         path = format!("{}/rehearse?step={step}", paths::admin_policy(&rehearsal.digest));
         previous = Some(rehearsal);
+    }
+}
+
+/// Like [`run`] for an activation. With `force`, the lack of a verdict is only a warning.
+pub(crate) async fn run_activation(
+    client: &AdminClient,
+    env: &Env,
+    activation: ActivateRequest,
+    force: bool,
+    all_steps: bool,
+) -> Result<Option<(Value, Rehearsal)>> {
+    let ActivateRequest { digest, config, on_failure, rollback_after, nodes, allow_looser, survive, .. } =
+        activation;
+    let request = RehearsalRequest {
+        config,
+        on_failure,
+        rollback_after,
+        nodes,
+        allow_looser,
+        survive,
+        ..Default::default()
+    };
+
+    match run(client, env, &digest, &request, all_steps).await? {
+        Attempt::Done(body, rehearsal) => Ok(Some((body, *rehearsal))),
+        Attempt::Failed(error) if force => {
+            note!("warning: {error:#}");
+            Ok(None)
+        }
+        Attempt::Failed(error) => Err(error),
     }
 }
 
@@ -118,6 +156,7 @@ pub(crate) fn render(rehearsal: &Rehearsal) -> String {
             lines.extend(changes.details.iter().map(|detail| format!("    {detail}")));
         }
     }
+    lines.extend(rehearsal.evacuation.map(|evacuation| format!("  {evacuation}")));
     lines.extend(outages::table(&rehearsal.outages));
     // Otherwise the examples above already have the stranded streams.
     if regressions.iter().all(|regression| regression.kind != RegressionKind::Stranded) {

@@ -20,6 +20,7 @@ mod nodes;
 mod ownership;
 mod pins;
 mod place;
+mod placement_change;
 pub(crate) mod policies;
 mod quotas;
 mod recover;
@@ -43,7 +44,6 @@ use crate::state::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub use lineages::WalEnds;
 pub use policies::{MAX_COMPONENTS, MAX_POLICIES};
 pub use streams::{MAX_CONTENT_TYPE, MAX_NAME};
 #[cfg(test)]
@@ -88,7 +88,7 @@ impl State {
         match entry {
             Entry::Register(register) => vec![sessions::register(self, index, register).into()],
             Entry::Batch(batch) => self.apply_batch(index, batch, placement),
-            Entry::Silent(session) => vec![sessions::evict(self, index, *session, RetiredBy::Silent).into()],
+            Entry::Silent(session) => vec![sessions::evict_silent(self, index, *session).into()],
             Entry::Upgrade(version) => vec![upgrade::upgrade(self, *version).into()],
         }
     }
@@ -112,8 +112,10 @@ impl State {
                 decides = policy != Digest::BUILTIN;
             }
             match command {
-                // A rollback can also switch from the built-in rule to a policy.
-                Command::RollBackPolicy { .. } | Command::EndProbation { .. } => decides = true,
+                // These can also switch from the built-in rule to a policy.
+                Command::RollBackPolicy { .. }
+                | Command::EndProbation { .. }
+                | Command::ChangePlacement(_) => decides = true,
                 _ if command.calls_policy() => asks |= decides,
                 Command::Evict { session, .. } => evicted.push(*session),
                 _ => {}
@@ -286,6 +288,7 @@ impl Apply<'_> {
             ActivateOnProbation { policy, settings, after, period } => {
                 self.activate_on_probation(*policy, settings, *after, *period)
             }
+            ChangePlacement(change) => self.change_placement(change),
             EndProbation { index, failure } => self.end_probation(*index, failure.as_deref()),
             RefusePolicy { name, policy, why } => self.refuse_policy(name, *policy, why),
             LimitFaults { policy, faults } => self.limit_faults(*policy, *faults),
@@ -297,6 +300,7 @@ impl Apply<'_> {
             ResetPlacement => self.reset_placement(),
             Leave => self.leave(),
             SetAutoRebalance(settings) => Ok(self.set_auto_rebalance(*settings)),
+            EndEvacuation { basis } => self.end_evacuation(*basis),
             PruneArchive(floor) => self.prune_archive(*floor),
             RemoveNode { node } => self.remove_node(*node),
             ReadmitNode { node } => self.readmit_node(*node),

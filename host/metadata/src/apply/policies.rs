@@ -85,10 +85,7 @@ impl Apply<'_> {
         settings: &Settings,
         after: Option<u64>,
     ) -> CommandResult {
-        if policy != Digest::BUILTIN && self.state.policy(policy).is_none() {
-            return Err(Rejection::NoPolicy(policy));
-        }
-        check_size(&settings.config)?;
+        self.check_activation(policy, settings)?;
         let settings = if policy == Digest::BUILTIN { Settings::default() } else { settings.clone() };
         let active = &self.state.active;
         let old = (active.policy, self.state.policy_settings().clone());
@@ -103,6 +100,13 @@ impl Apply<'_> {
         self.state.set_active(self.index, policy, new.1);
         self.audit(PolicyChange::Activated, policy);
         Ok(Done::Applied(Answer::Policy(policy)))
+    }
+
+    pub(super) fn check_activation(&self, policy: Digest, settings: &Settings) -> Result<(), Rejection> {
+        if policy != Digest::BUILTIN && self.state.policy(policy).is_none() {
+            return Err(Rejection::NoPolicy(policy));
+        }
+        check_size(&settings.config)
     }
 
     pub(super) fn activate_on_probation(
@@ -140,9 +144,15 @@ impl Apply<'_> {
         if faults.is_some() {
             self.check_may_roll_back(policy)?;
         }
-        self.state.policies.modify(&policy, |policy| policy.fault_limit = faults);
-        self.audit(PolicyChange::Limited(faults), policy);
+        self.set_fault_limit(policy, faults);
         Ok(Done::Applied(Answer::Policy(policy)))
+    }
+
+    pub(super) fn set_fault_limit(&mut self, policy: Digest, faults: Option<u32>) {
+        if self.state.policy(policy).is_some_and(|known| known.fault_limit != faults) {
+            self.state.policies.modify(&policy, |policy| policy.fault_limit = faults);
+            self.audit(PolicyChange::Limited(faults), policy);
+        }
     }
 
     /// Rolls back an activation once, however many nodes propose it. The rolled-back policy is not pushed
@@ -167,6 +177,7 @@ impl Apply<'_> {
 
         // First, so that the entry has the settings that are rolled back.
         self.note(PolicyChange::RolledBack(faults), policy, self.policy_name(policy), cut(why));
+        self.state.keep_rolled_back();
         self.state.set_rollback_stack(&stack);
         self.state.set_active(self.index, last, settings);
         Ok(Done::Applied(Answer::Policy(last)))
@@ -230,7 +241,7 @@ impl Apply<'_> {
             self.state.active = Active { index: self.index, ..Active::default() };
             self.state.deployment = Deployment::default();
         }
-        self.state.change_constraints(self.index);
+        self.state.invalidate_decisions(self.index);
         self.state.clear_decisions();
         self.audit(PolicyChange::Reset, self.state.active.policy);
         let placed = self.state.derived.placed.values().flatten().copied();

@@ -213,3 +213,94 @@ fn the_first_verdict_of_a_probation_stands() {
     assert_eq!(start(&mut cluster), second);
     assert_eq!(end(&mut cluster, second, Some("late")), ("new".into(), false));
 }
+
+fn in_zone(zone: &str) -> NodeSettings {
+    NodeSettings { slots: None, labels: Some([("zone".into(), zone.into())].into()) }
+}
+
+/// Requires `zone` and gives it to node 1, on the basis of the cluster as it is.
+fn move_to(cluster: &Cluster, zone: &str) -> PlacementChange {
+    let state = &cluster.state;
+    let settings_of =
+        |node: &Node| NodeSettings { slots: Some(node.slots), labels: Some((*node.labels).clone()) };
+    PlacementChange {
+        basis: PlacementBasis {
+            activation: state.active_policy().index,
+            fault_limit: state.fault_limit(),
+            nodes: state.nodes().map(|node| (node.id, settings_of(node))).collect(),
+        },
+        policy: sha256(b"p"),
+        settings: Settings { config: Config::new(zone), ..state.policy_settings().clone() },
+        fault_limit: None,
+        probation: None,
+        nodes: [(NodeId(1), in_zone(zone))].into(),
+    }
+}
+
+fn change_placement(cluster: &mut Cluster, change: &PlacementChange) -> Outcome {
+    cluster.propose(ONE, Command::ChangePlacement(Box::new(change.clone())))
+}
+
+fn requiring_at_v23(zone: &str) -> Cluster {
+    let mut cluster = requiring(zone);
+    cluster.state.version = version::V23;
+    cluster
+}
+
+#[test]
+fn a_placement_change_is_whole_and_can_be_repeated() {
+    let mut cluster = requiring_at_v23("old");
+    let mut change = move_to(&cluster, "new");
+    change.settings.on_failure = OnFailure::Fallback;
+    change.fault_limit = Some(5);
+
+    let mut unknown_node = change.clone();
+    unknown_node.nodes.insert(NodeId(9), in_zone("new"));
+    assert_eq!(
+        change_placement(&mut cluster, &unknown_node),
+        Outcome::Rejected(Rejection::NoNode(NodeId(9)))
+    );
+    assert!(cluster.state.is_at(&change.basis));
+
+    applied(change_placement(&mut cluster, &change));
+    assert_eq!(cluster.state.policy_settings().config.text(), "new");
+    assert_eq!(cluster.state.fault_limit(), Some(5));
+    assert!(cluster.state.node_has(NodeId(1), &in_zone("new")));
+    assert!(matches!(change_placement(&mut cluster, &change), Outcome::Redundant(_)));
+
+    // The cluster is no longer what the change leads to.
+    label(&mut cluster, 2, "other");
+    assert_eq!(change_placement(&mut cluster, &change), Outcome::Rejected(Rejection::StaleDecision));
+}
+
+#[test]
+fn a_placement_change_is_rejected_after_another_change() {
+    let others: [fn(&mut Cluster); 3] = [
+        |cluster| drop(applied(activate(cluster, "other"))),
+        |cluster| label(cluster, 3, "other"),
+        |cluster| {
+            let slots = Command::SetNode { node: NodeId(3), slots: Some(7), labels: None, draining: None };
+            applied(cluster.propose(ONE, slots));
+        },
+    ];
+    for other in others {
+        let mut cluster = requiring_at_v23("old");
+        let change = move_to(&cluster, "new");
+        other(&mut cluster);
+        assert_eq!(change_placement(&mut cluster, &change), Outcome::Rejected(Rejection::StaleDecision));
+        assert!(!cluster.state.node_has(NodeId(1), &in_zone("new")));
+    }
+}
+
+#[test]
+fn a_placement_change_of_nodes_alone_is_no_activation() {
+    let mut cluster = requiring_at_v23("old");
+    let history =
+        |state: &State| (state.active_policy().clone(), state.rollback_stack(), state.audit().count());
+    let before = history(&cluster.state);
+
+    let change = move_to(&cluster, "old");
+    applied(change_placement(&mut cluster, &change));
+    assert!(cluster.state.node_has(NodeId(1), &in_zone("old")));
+    assert_eq!(history(&cluster.state), before);
+}

@@ -212,7 +212,9 @@ fn random_operations_have_the_same_results_and_bytes_on_both_routes() {
             cluster.change("/admin/quotas", json!({ "prefix": format!("{root}full/"), "bytes": 1 })).await?;
         }
         cluster.change("/admin/shipped-policies/rules", json!({})).await?;
-        cluster.change("/admin/policies/activate", json!({ "digest": "rules", "config": RULES })).await?;
+        cluster
+            .change("/admin/policies/activate", json!({ "digest": "rules", "config": RULES, "check": false }))
+            .await?;
         // The usage in an error is equal once every stream has reported it.
         sleep_ms(15_000).await;
 

@@ -282,28 +282,29 @@ fn embedded_policy_does_not_replace_an_active_one() {
 }
 
 #[test]
-fn concurrent_activation_keeps_its_fault_limit() {
+fn a_concurrent_change_of_the_fault_limit_refuses_an_activation() {
     run(async {
         let cluster = Cluster::three(51).await;
         let policy = headwater_node_policy::builtin().0;
         let activate = async |reference: &str, limit: Option<u32>| {
             let body = serde_json::json!({ "digest": reference, "rollback_after": limit }).to_string();
-            let activated = cluster.admin(1, Method::POST, "/admin/policies/activate", &body).await;
-            assert_eq!(activated.status, StatusCode::OK, "{activated:?}");
+            cluster.admin(1, Method::POST, "/admin/policies/activate", &body).await.status
         };
         let limit = || cluster.parts(1).metadata.view().policy(policy).and_then(|policy| policy.fault_limit);
-        activate("least-ratio", Some(5)).await;
+        assert_eq!(activate("least-ratio", Some(5)).await, StatusCode::OK);
         // A unique digest prefix, so that only this request hits the fail point.
         let reference = &policy.to_string()[..13];
         let point = &format!("policy.activate.{reference}");
         cluster.fail_point(1, point, "pause");
         let meanwhile = async {
             until(|| cluster.hits(1, point) > 0).await;
-            activate("least-ratio", Some(0)).await;
+            assert_eq!(activate("least-ratio", Some(0)).await, StatusCode::OK);
             assert_eq!(limit(), None);
             cluster.fail_point(1, point, "off");
         };
-        tokio::join!(activate(reference, Some(5)), meanwhile);
+        let (status, ()) = tokio::join!(activate(reference, Some(5)), meanwhile);
+        assert_eq!((status, limit()), (StatusCode::CONFLICT, None));
+        assert_eq!(activate(reference, Some(5)).await, StatusCode::OK);
         assert_eq!(limit(), Some(5));
     });
 }

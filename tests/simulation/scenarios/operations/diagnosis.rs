@@ -1,5 +1,6 @@
 //! `/admin/problems` names a fault within ten seconds, and forgets it soon after it ends.
 
+use crate::harness::operator::expect_on;
 use crate::harness::{Cluster, NODES, Wal, machine, next, sleep_ms, url};
 use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result, ensure};
@@ -58,7 +59,7 @@ pub async fn activate_probe(cluster: &Cluster, config: &str) -> Result<()> {
     cluster.parts(1).metadata.propose(put).await?;
     let api = cluster.api(1);
     let activation = json!({ "digest": "probe", "config": config, "on_failure": "fallback" });
-    api.post("/admin/policies/activate", &activation).await?.expect(200)?;
+    api.activate_with(activation).await?;
     Ok(())
 }
 
@@ -219,6 +220,31 @@ fn a_store_outage_under_load_also_stalls_the_archive_and_recoveries() {
         cluster.faults.clear();
         cluster.restart(owner).await?;
         expect_healthy(cluster).await
+    });
+}
+
+#[test]
+fn crashed_nodes_are_a_warning_unless_they_return_or_are_removed() {
+    scenario_on(Wal::Objects, async |cluster| {
+        for node in 1..=7 {
+            cluster.start_ready(node).await;
+        }
+        cluster.stop(4).await;
+        (5..=7).for_each(|node| cluster.kill(node));
+        sleep_ms(60_000).await;
+
+        // A node that has restarted since knows of them too.
+        cluster.stop(2).await;
+        cluster.start_ready(2).await;
+        expect(cluster, 2, |found| {
+            found == ["node_unreachable@5", "node_unreachable@6", "node_unreachable@7"]
+        })
+        .await?;
+        expect_on(cluster, 2, "doctor", 0, &["without a shutdown", "headwater remove 5"]).await?;
+
+        cluster.command(2, &["remove", "5"]).await?;
+        cluster.start_ready(6).await;
+        expect(cluster, 2, |found| found == ["node_unreachable@7"]).await
     });
 }
 

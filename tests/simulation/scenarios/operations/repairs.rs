@@ -43,7 +43,7 @@ fn repairs_take_a_second_after_a_follower_died_or_hung() {
                 cluster.kill(dead);
             }
             let repair = async |request: &str, body: &str| within(SECOND, cluster, via, request, body).await;
-            repair(ACTIVATE, r#"{"digest": "probe", "config": "lowest /"}"#).await?;
+            repair(ACTIVATE, r#"{"digest": "probe", "config": "lowest /", "check": false}"#).await?;
             assert_eq!(repair(ROLLBACK, "").await?["settings"]["config"], "highest /");
             cluster.api(via).transfer("/a", via).await?;
             repair("DELETE /admin/transfer?stream=/a", "").await?;

@@ -20,7 +20,7 @@ pub(super) async fn with_rules(seed: u64, nodes: u64, config: &str) -> Cluster {
     let mut cluster = Cluster::new(seed);
     cluster.bootstrap(nodes).await;
     cluster.admin(1, Method::POST, "/admin/shipped-policies/rules", "{}").await;
-    post(&cluster, "activate", json!({ "digest": "rules", "config": config }), 200).await;
+    post(&cluster, "activate", json!({ "digest": "rules", "config": config, "check": false }), 200).await;
     cluster
 }
 

@@ -75,7 +75,7 @@ fn only_operators_get_the_message_of_a_panic() {
 }
 
 #[test]
-fn only_the_default_policy_and_an_automatic_rollback_fall_back() {
+fn only_the_default_policy_falls_back_unasked() {
     scenario(async |cluster| {
         start(cluster, 1).await?;
         assert_eq!(failure_mode(cluster).await?, "fallback");
@@ -84,14 +84,23 @@ fn only_the_default_policy_and_an_automatic_rollback_fall_back() {
             ("builtin:rules", "refuse", "--on-failure: fallback -> refuse"),
             ("builtin:rules --on-failure fallback", "fallback", "--on-failure: refuse -> fallback"),
             ("builtin:rules", "refuse", "--on-failure: fallback -> refuse"),
-            ("builtin:rules --rollback-after 5", "fallback", "--on-failure: refuse -> fallback"),
-            // The limit is inherited.
-            ("builtin:rules", "fallback", "already active"),
-            ("builtin:rules --rollback-after 0", "refuse", "--on-failure: fallback -> refuse"),
+            (
+                "builtin:rules --on-failure fallback --rollback-after 5",
+                "fallback",
+                "--rollback-after: 0 -> 5",
+            ),
+            // The limit is inherited only together with its mode.
+            ("builtin:rules --on-failure fallback", "fallback", "already active"),
+            ("builtin:rules", "refuse", "--rollback-after: 5 -> 0"),
             ("builtin", "fallback", "--on-failure: refuse -> fallback"),
         ] {
             expect_on(cluster, 1, &format!("policy deploy {arguments}"), 0, &[plan]).await?;
             assert_eq!(failure_mode(cluster).await?, mode, "{arguments}");
+        }
+
+        for flags in ["", " --dry-run", " --force"] {
+            let command = format!("policy deploy builtin:rules --rollback-after 5{flags}");
+            expect_on(cluster, 1, &command, 1, &["pass `--on-failure fallback`"]).await?;
         }
         Ok(())
     });

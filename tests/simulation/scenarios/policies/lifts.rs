@@ -39,7 +39,7 @@ fn a_swap_does_not_lift_a_ban_unless_it_is_allowed_to() {
         for command in ["deploy builtin:pack", "activate least-ratio", "activate least-ratio --dry-run"] {
             policy(cluster, command, 1, &["rehearsal failed", ADMITS_DELETES, "--allow-looser"]).await?;
         }
-        let refusal = post(cluster, "activate", json!({ "digest": "least-ratio", "check": true }), 409).await;
+        let refusal = post(cluster, "activate", json!({ "digest": "least-ratio" }), 409).await;
         ensure!(refusal.to_string().contains("allow_looser"), "{refusal}");
         expect_delete(cluster, "/audit/a", 403).await?;
 
@@ -184,7 +184,7 @@ fn a_policy_that_refuses_unknown_tenants_deploys_on_an_empty_cluster() {
         start(cluster, 1).await?;
         super::mistakes::push_probe(cluster).await?;
         cluster.write_operator_file("config", "lowest /acme/\nrefuse /")?;
-        let texts = ["rehearsal passed", "refuses the made-up stream `/example`"];
+        let texts = ["rehearsal passed", "refuses `/example` (made up)"];
         policy(cluster, "activate probe --config config", 0, &texts).await?;
         placed_stream(cluster, 1, "/acme/a").await.map(drop)
     });

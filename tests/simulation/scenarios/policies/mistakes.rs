@@ -52,7 +52,14 @@ async fn rehearsals_change_nothing(cluster: &Cluster) -> Result<()> {
     )
     .await?;
     activate(cluster, "rules --dry-run --json", &typo, 1, &["\"passed\": false"]).await?;
-    activate(cluster, "probe --check --rollback-after 1", "refuse /", 1, &["refuses every stream"]).await?;
+    activate(
+        cluster,
+        "probe --check --on-failure fallback --rollback-after 1",
+        "refuse /",
+        1,
+        &["refuses every stream"],
+    )
+    .await?;
     activate(cluster, "probe --check", "panic /gpu/large", 1, &["fail on 1 of 3 streams", ".rs:"]).await?;
     let rejected = format!("append /gpu/a from {}", client_address(cluster).await?);
     activate(cluster, "probe --check", "echo /gpu/a", 1, &[&rejected, "403"]).await?;

@@ -1,5 +1,6 @@
 //! Configuring, rehearsing and rolling back a policy, and placing released streams.
 
+mod advice;
 mod deploy;
 mod difference;
 mod explain;
@@ -24,4 +25,5 @@ mod rule_errors;
 mod settings;
 mod shadow;
 mod stale_changes;
+mod steps;
 mod swap;

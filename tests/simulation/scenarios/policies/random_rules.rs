@@ -200,7 +200,13 @@ fn no_change_that_permits_more_passes_its_rehearsal() {
             }
             harmless += u32::from(breaks_nothing(&rehearsal));
 
-            post(&cluster, "activate", json!({ "digest": "rules", "config": next.text() }), 200).await;
+            post(
+                &cluster,
+                "activate",
+                json!({ "digest": "rules", "config": next.text(), "check": false }),
+                200,
+            )
+            .await;
             rules = next;
         }
         assert!(lifts >= 10 && harmless >= 10, "seed {seed}: {lifts} lifts, {harmless} harmless changes");

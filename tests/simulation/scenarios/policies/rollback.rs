@@ -27,8 +27,9 @@ fn a_failing_policy_is_rolled_back_once() {
         }
         admin.rollback().await?;
 
-        let limited = json!({ "digest": "frail", "rollback_after": 5 });
-        admin.post("/admin/policies/activate", &limited).await?.expect(200)?;
+        admin
+            .activate_with(json!({ "digest": "frail", "on_failure": "fallback", "rollback_after": 5 }))
+            .await?;
         for number in 0..5 {
             ensure!(admin.cluster().await?["policy"]["digest"] == frail, "rolled back after {number} faults");
             placed_stream(cluster, 1 + number % 3, &format!("/boom/limited/{number}")).await?;

@@ -29,8 +29,10 @@ pub(super) async fn post(cluster: &Cluster, action: &str, body: Value, status: u
     response.json()
 }
 
+/// Activates `probe` without a rehearsal.
 pub(super) async fn activate(cluster: &Cluster, mut body: Value) -> Value {
     body["digest"] = "probe".into();
+    body["check"] = false.into();
     post(cluster, "activate", body, 200).await["settings"].take()
 }
 
@@ -70,16 +72,18 @@ fn settings_are_replicated_kept_and_rolled_back() {
         let fault_limit = |name| cluster.parts(1).metadata.view().policy_by_name(name).unwrap().fault_limit;
         for (request, expected) in [
             (json!({ "on_failure": "fallback", "rollback_after": 5 }), Some(5)),
-            (json!({ "config": "refuse /none" }), Some(5)),
+            (json!({ "config": "refuse /none", "on_failure": "fallback" }), Some(5)),
             (json!({ "on_failure": "refuse" }), None),
             (json!({ "on_failure": "fallback", "rollback_after": 5 }), Some(5)),
-            (json!({ "rollback_after": 0 }), None),
-            (json!({ "rollback_after": 7 }), Some(7)),
+            (json!({ "on_failure": "fallback", "rollback_after": 0 }), None),
+            (json!({ "on_failure": "fallback", "rollback_after": 7 }), Some(7)),
+            (json!({}), None),
+            (json!({ "on_failure": "fallback", "rollback_after": 7 }), Some(7)),
         ] {
             activate(&cluster, request.clone()).await;
             assert_eq!(fault_limit("probe"), expected, "{request}");
         }
-        let other = post(&cluster, "activate", json!({ "digest": "least-ratio" }), 200).await;
+        let other = post(&cluster, "activate", json!({ "digest": "least-ratio", "check": false }), 200).await;
         assert_eq!(other["settings"]["config"], "", "another policy inherits nothing");
         assert_eq!(fault_limit("least-ratio"), None);
     });
@@ -92,7 +96,11 @@ fn invalid_settings_change_nothing() {
         place(&cluster, "/a").await;
         let before = get(&cluster, "/admin/policies").await;
         for (body, status, expected) in [
-            (json!({ "digest": "probe", "config": "typo", "rollback_after": 1 }), 422, "line 1"),
+            (
+                json!({ "digest": "probe", "config": "typo", "on_failure": "fallback", "rollback_after": 1 }),
+                422,
+                "line 1",
+            ),
             (json!({ "digest": "probe", "config": "load-panic" }), 422, "panicked at"),
             (json!({ "digest": "probe", "config": "x".repeat(65537) }), 413, "limit is 65536"),
             (
@@ -100,13 +108,14 @@ fn invalid_settings_change_nothing() {
                 400,
                 "automatic rollback",
             ),
+            (json!({ "digest": "probe", "rollback_after": 1 }), 400, "pass `--on-failure fallback`"),
             (json!({ "digest": "probe", "on_failure": "ignore" }), 400, "fallback"),
             (json!({ "digest": "least-ratio", "config": "x" }), 422, "takes no configuration"),
             (json!({ "digest": "native", "config": "x" }), 400, "takes no configuration"),
             (json!({ "digest": "probe", "probation": "0s" }), 400, "from 1s to 1d"),
             (json!({ "digest": "native", "probation": "5m" }), 400, "never fails"),
             (
-                json!({ "digest": "probe", "config": "refuse /", "check": true, "rollback_after": 1 }),
+                json!({ "digest": "probe", "config": "refuse /", "on_failure": "fallback", "rollback_after": 1 }),
                 409,
                 "would refuse",
             ),
@@ -205,57 +214,16 @@ fn a_repeated_routing_trap_needs_no_new_instances() {
 }
 
 #[test]
-fn the_new_interface_and_settings_need_a_finalized_cluster() {
-    run(async {
-        let mut cluster = Cluster::new(75);
-        cluster.fail_point(1, "raft.bootstrap.v14", "error");
-        cluster.bootstrap(1).await;
-        let (client, url) =
-            (cluster.client(), format!("{}/admin/policies/probe", crate::harness::admin_url(1)));
-        let push = async || client.request("PUT", url.clone()).body(PROBE).send().await.unwrap();
-        let refuse = json!({ "digest": "least-ratio", "on_failure": "refuse" });
-        for problem in [
-            push().await.expect(409).unwrap().json().unwrap(),
-            post(&cluster, "activate", refuse.clone(), 409).await,
-            post(&cluster, "activate", json!({ "digest": "least-ratio", "probation": "5m" }), 409).await,
-        ] {
-            assert!(problem["detail"].as_str().unwrap().contains("upgrade finalize"), "{problem}");
-        }
-        assert_eq!(cluster.admin(1, Method::POST, "/admin/upgrade/finalize", "").await.status, 200);
-        assert_eq!(push().await.status, 201);
-        post(&cluster, "activate", refuse, 200).await;
-    });
-}
-
-#[test]
-fn a_fuel_budget_needs_cluster_version_16() {
+fn a_failure_for_lack_of_fuel_names_the_budget() {
     run(async {
         let mut cluster = Cluster::new(76);
-        cluster.fail_point(1, "raft.bootstrap.v15", "error");
         cluster.bootstrap(1).await;
-        let (client, url) =
-            (cluster.client(), format!("{}/admin/policies/probe", crate::harness::admin_url(1)));
-        let push = async |component: Vec<u8>| {
-            client.request("PUT", url.clone()).body(component).send().await.unwrap()
-        };
-        let failure = async |stream: &str| {
-            place(&cluster, stream).await;
-            get(&cluster, &format!("/admin/explain?stream={stream}")).await["chosen"].to_string()
-        };
         let generous = "4".parse::<FuelBudget>().unwrap().apply_to(PROBE).unwrap();
-        let activation = json!({ "digest": "probe", "config": "spin /spin", "on_failure": "fallback" });
+        cluster.api(1).put_policy("probe", generous.into()).await.unwrap().expect(201).unwrap();
+        activate(&cluster, json!({ "config": "spin /spin", "on_failure": "fallback" })).await;
 
-        let problem = push(generous.clone()).await.expect(409).unwrap().json().unwrap();
-        assert!(problem.to_string().contains("fuel budget requires cluster version 16"), "{problem}");
-        assert_eq!(push(PROBE.to_vec()).await.status, 201);
-        post(&cluster, "activate", activation.clone(), 200).await;
-        let reason = failure("/spin/1").await;
-        assert!(reason.contains("\"the policy failed: out of fuel\""), "the release's text: {reason}");
-
-        assert_eq!(cluster.admin(1, Method::POST, "/admin/upgrade/finalize", "").await.status, 200);
-        assert_eq!(push(generous).await.status, 201);
-        post(&cluster, "activate", activation, 200).await;
-        let reason = failure("/spin/2").await;
+        place(&cluster, "/spin/1").await;
+        let reason = get(&cluster, "/admin/explain?stream=/spin/1").await["chosen"].to_string();
         assert!(
             reason.contains("`place` needs more than") && reason.contains("now 4, at most 64"),
             "{reason}"

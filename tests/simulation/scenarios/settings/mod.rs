@@ -3,6 +3,7 @@
 mod audit;
 mod interruptions;
 mod plans;
+mod races;
 mod rollouts;
 mod round_trip;
 

@@ -23,7 +23,7 @@ use headwater_node_admin_api::policies::{Policy, PolicyList, PushQuery};
 use headwater_node_env::Env;
 use headwater_node_metadata::decision::Config;
 use serde_json::{Value, json};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Arguments of `headwater policy deploy`.
 #[derive(Args, Clone, Debug)]
@@ -128,6 +128,21 @@ async fn prepare(client: &AdminClient, env: &Env, args: &DeployArgs, report: &mu
     // Before the build, so that a wrong URL or token is reported at once.
     let cluster = list(client).await?;
     build_and_test(env, &cluster, source, scenarios, args.name.as_deref(), args.trusted, report)
+}
+
+/// Builds, tests and uploads a policy, but does not activate it.
+pub(super) async fn push(
+    client: &AdminClient,
+    env: &Env,
+    cluster: &PolicyList,
+    path: &Path,
+    config_file: Option<&Path>,
+) -> Result<Release> {
+    let source = Source::read(env, path, config_file)?;
+    let scenarios = find_scenarios(env, &source, &[])?;
+    let release = build_and_test(env, cluster, source, scenarios, None, false, &mut Report::default())?;
+    release.stage(client, cluster, false).await?;
+    Ok(release)
 }
 
 fn build_and_test(

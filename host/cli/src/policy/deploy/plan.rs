@@ -7,6 +7,7 @@ use crate::output::format::{cell, escape, plural, short_digest};
 use crate::paths;
 use headwater_node_admin_api::policies::{FailureMode, PolicyList};
 use headwater_node_admin_api::preview::{Preview, PreviewRequest};
+use headwater_node_admin_api::rehearsal::Rehearsal;
 use serde_json::{Value, json};
 
 const MAX_EXAMPLES: usize = 5;
@@ -15,18 +16,23 @@ pub(crate) struct Plan {
     /// The activation that it starts from.
     pub active_version: u64,
     active_mode: FailureMode,
+    /// The active policy's fault limit, or 0.
+    active_limit: u32,
     policy: Option<String>,
     details: Vec<String>,
     pub(super) json: Value,
 }
 
 impl Plan {
-    /// `on_failure` is the mode that the cluster has chosen for the rehearsal.
-    pub(crate) fn text(&self, on_failure: Option<FailureMode>) -> String {
+    /// The rehearsal has the settings that the cluster has chosen.
+    pub(crate) fn text(&self, rehearsal: &Rehearsal) -> String {
         let mut lines = vec!["plan:".to_owned()];
         lines.extend(self.policy.clone());
-        if let Some(mode) = on_failure.filter(|mode| *mode != self.active_mode) {
+        if let Some(mode) = rehearsal.on_failure.filter(|mode| *mode != self.active_mode) {
             lines.push(format!("--on-failure: {} -> {}", cell(self.active_mode), cell(mode)));
+        }
+        if let Some(limit) = rehearsal.rollback_after.filter(|limit| *limit != self.active_limit) {
+            lines.push(format!("--rollback-after: {} -> {limit}", self.active_limit));
         }
 
         lines.extend_from_slice(&self.details);
@@ -64,6 +70,7 @@ pub(super) async fn make(client: &AdminClient, before: &PolicyList, release: &Re
     Plan {
         active_version: before.settings.version,
         active_mode: before.settings.on_failure,
+        active_limit: active.and_then(|active| active.rollback_after).unwrap_or(0),
         policy,
         details: lines,
         json,
@@ -89,7 +96,7 @@ fn describe(preview: &Preview) -> Vec<String> {
     let moved = preview.examples.iter().map(|it| format!("{}: node {} -> {}", it.stream, it.from, it.to));
     lines.extend(examples(moved, moves));
     if forbidden > 0 {
-        lines.push(format!("{forbidden} of {streams} would be on a forbidden node until moved or released"));
+        lines.push(format!("{forbidden} of {streams} would be on a forbidden node"));
         let listed = preview.forbidden_examples.iter();
         lines.extend(examples(
             listed.map(|it| format!("{} on node {}: {}", it.stream, it.node, it.reason)),

@@ -22,12 +22,12 @@ macro_rules! kinds {
 kinds! {
     SetNode Evict Disown Leave Report RemoveNode ReadmitNode PruneSessions Advertise SetHealth BoundLease
     CreateStream CreatePlaced DeleteStream Place PlaceFirst PlaceDecided Open OpenChecked Release GiveUp
-    Transfer TransferChecked CompleteTransfer CancelTransfer SetAutoRebalance
+    Transfer TransferChecked CompleteTransfer CancelTransfer SetAutoRebalance EndEvacuation
     Commit CommitLayered Replace Merge Relocate Trim DropRuns Forget SetRetention SetDefaults SetQuota
     CreateWithClosing CreateOpened ReleaseWithRenewal RecoverWithReasons
     RecoverSession KeepLog AcceptLoss UseWalStore SeeWalServer PruneArchive
     PutPolicy RemovePolicy RefusePolicy ActivatePolicy ActivateConfigured ActivateOnProbation EndProbation
-    LimitFaults RollBackPolicy ShadowPolicy ShadowConfigured ResetPlacement;
+    LimitFaults RollBackPolicy ShadowPolicy ShadowConfigured ChangePlacement ResetPlacement;
     Subscribe(Subscribe: Create Delete Link Unlink Wake Delivered Failed Claim Ack AddKey Change)
     Access(AccessCommand: CreateToken RevokeToken AddUrlKey)
     Erasure(ErasureCommand: Check Finish SetDeadline)

@@ -81,6 +81,19 @@ impl Writer {
                 grade: [Grade::Healthy, Grade::Doubtful, Grade::Unfit][usize::from(x % 3)],
                 evidence: Evidence::LaggingLog,
             },
+            16 if y % 2 == 0 => Command::ChangePlacement(Box::new(PlacementChange {
+                basis: PlacementBasis {
+                    activation: active,
+                    fault_limit: state.fault_limit(),
+                    nodes: [(by.node, NodeSettings { slots: (x % 4 == 0).then_some(1), labels: None })]
+                        .into(),
+                },
+                policy,
+                settings: Settings { config: Config::new(&(x % 3).to_string()), ..Settings::default() },
+                fault_limit: (x % 2 == 0).then_some(3),
+                probation: None,
+                nodes: [(node, NodeSettings { slots: Some((y % 3).into()), labels: None })].into(),
+            })),
             16 | 17 if state.probation().is_none() => Command::ActivateOnProbation {
                 policy,
                 settings: Settings {
@@ -92,6 +105,9 @@ impl Writer {
                 period: Duration::from_secs(1),
             },
             16 | 17 => Command::EndProbation { index: active, failure: (x % 2 == 0).then(|| "odd".into()) },
+            18 if state.is_evacuating() && y % 2 == 0 => {
+                Command::EndEvacuation { basis: state.constraints_index() }
+            }
             18 => Command::Erasure(erasure(state, mine, x, y)),
             _ => self.cut(state.stream(mine).map(|it| &**it), by, x, y),
         }
