@@ -9,7 +9,7 @@ use crate::version::V22;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of prefixes with defaults.
-pub(crate) const MAX_DEFAULTS: usize = 10_000;
+pub const MAX_DEFAULTS: usize = 10_000;
 
 /// The settings of a new stream whose request has none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

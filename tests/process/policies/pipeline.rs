@@ -113,6 +113,50 @@ fn a_constraint_holds_if_its_only_node_fails_right_after_the_script() {
 }
 
 #[test]
+fn the_script_keeps_a_quota_that_a_backend_has_set() {
+    run(async {
+        let cluster = headwater_harness::cluster!().start().await?;
+        let node = cluster.node(1);
+        node.command(&["quota", "set", "/tenants/acme/", "--streams", "7"]).await?;
+        run_script(node, ["apply", &format!("{ROOT}/docs/examples/cluster.toml")]).await?;
+
+        let exported = node.command(&["export"]).await?;
+        ensure!(exported.contains(r#""/tenants/acme/" = { streams = 7 }"#), "{exported}");
+        Ok(())
+    });
+}
+
+#[test]
+fn of_two_files_that_would_strand_a_prefix_together_only_one_is_applied() {
+    let requiring = |key| {
+        let rule = format!("place = [{{ prefix = '/a/', require = {{ {key} = 'x' }} }}]");
+        format!("[policy]\npath = 'builtin:rules'\nconfig = \"{rule}\"")
+    };
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(2).start().await?;
+        let apply = async |node: u64, text: &str| {
+            let file = cluster.dir().join(format!("{node}.toml")).display().to_string();
+            std::fs::write(&file, text)?;
+            cluster.node(node).try_command(&["apply", &file, "--prune"]).await
+        };
+
+        let start = format!("nodes.2.labels = {{ old = 'x', new = 'x' }}\n{}", requiring("old"));
+        // Without a build of the policy, this file is as quick as the other.
+        let uses_new = requiring("new").replace("path = 'builtin:rules'", "name = 'rules'");
+        let drops_new = "nodes.2.labels = { old = 'x' }";
+        for round in 0..8 {
+            let reset = apply(1, &start).await?;
+            ensure!(reset.status.success(), "{reset:?}");
+
+            let (first, second) = tokio::try_join!(apply(1, &uses_new), apply(2, drops_new))?;
+            ensure!(first.status.success() != second.status.success(), "{first:?}\n{second:?}");
+            ensure!(placed_stream(&cluster, cluster.node(1), &format!("/a/{round}")).await? == 2);
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn the_example_file_is_checked_and_applied_and_the_log_has_each_change() {
     run(async {
         let cluster = headwater_harness::cluster!().start().await?;

@@ -2,18 +2,18 @@
 
 use super::cluster::Cluster;
 use super::file::File;
-use super::model::{Fields, Item, text_of};
-use super::placement::Rollout;
-use super::plan::{Change, Plan};
-use super::requests;
+use super::model::{Item, Policy};
+use super::plan::{Change, Fields, Plan, name_some};
+use super::{nodes, placement, requests};
 use crate::client::{AdminClient, AdminFlags};
 use crate::output::format::plural;
 use crate::output::{out, print_json};
 use crate::policy::{Choice, ROLLOUT_TIMEOUT, Release};
-use crate::rehearsal::render;
-use anyhow::{Context, Result, bail};
+use crate::rehearsal::{render, run_activation};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
 use headwater_node_admin_api::Exit;
+use headwater_node_admin_api::policies::ActivateRequest;
 use headwater_node_env::Env;
 use headwater_node_server::input::read_text;
 use serde_json::{Value, json};
@@ -27,13 +27,17 @@ pub(crate) struct ApplyArgs {
     /// The read-only token is enough, unless the cluster does not have the policy's component yet.
     #[arg(long)]
     dry_run: bool,
-    /// In the file's sections, also remove what it does not list: quotas, defaults, their limits, the labels of
-    /// listed nodes, and the policy's configuration and fault limit.
+    /// In the file's sections, also reset what it does not list. Quotas and defaults are removed, nodes get the slots
+    /// and labels of their own flags, and other settings get their defaults.
     #[arg(long)]
     prune: bool,
-    /// Accept that the new policy admits requests or permits nodes that the active one does not.
+    /// Accept that the file admits requests or permits nodes that are forbidden now. A label that a node lacks is
+    /// added without it.
     #[arg(long)]
     allow_looser: bool,
+    /// Change the nodes and the policy even if the rehearsal fails.
+    #[arg(long, conflicts_with = "dry_run")]
+    force: bool,
     /// Allow a component file whose running time a node cannot limit, as in `policy deploy`.
     #[arg(long)]
     trusted: bool,
@@ -67,6 +71,7 @@ pub(crate) async fn run(args: ApplyArgs, env: Env) -> Result<Exit> {
             "result": outcome,
             "changes": Vec::from_iter(plan.changes.iter().map(Change::to_json)),
             "kept": plan.kept,
+            "left_alone": plan.left_alone,
             "rehearsal": rehearsal,
             "error": result.as_ref().err().map(|error| crate::secrets::hide(&format!("{error:#}"))),
         }));
@@ -76,20 +81,19 @@ pub(crate) async fn run(args: ApplyArgs, env: Env) -> Result<Exit> {
 
 impl Application<'_> {
     async fn run(&mut self) -> Result<()> {
-        let ApplyArgs { file: path, dry_run, prune, admin, .. } = self.args;
+        let ApplyArgs { file: path, dry_run, admin, .. } = self.args;
         let mut file = File::parse(&path.display().to_string(), &read_text(self.env, path)?)?;
         let client = admin.client(self.env.clone())?.timeout(ROLLOUT_TIMEOUT).with_minimal_responses();
         let cluster = Cluster::read(&client).await?;
-        check_nodes(&file, &cluster)?;
+        nodes::check_known(&cluster, &file)?;
 
-        let policy_line = file.line_of(&Item::Policy);
-        let policy = file.settings.get_mut(&Item::Policy).map(|fields| self.prepare_policy(fields, &cluster));
-        let release = policy.transpose().with_context(|| format!("{policy_line}: cannot use the policy"))?;
-        self.plan = Plan::new(&cluster.settings, &file, *prune);
+        let line = file.line_of(&Item::Policy);
+        let Some(policy) = &mut file.policy else { return self.execute(&client, &cluster, file).await };
+        let release =
+            self.prepare(policy, &cluster).with_context(|| format!("{line}: cannot use the policy"))?;
+        release.stage(&client, &cluster.policies, *dry_run).await.context(line)?;
 
-        let Some(release) = release else { return self.execute(&client, &cluster, &file).await };
-        release.stage(&client, &cluster.policies, *dry_run).await.context(policy_line)?;
-        let result = self.execute(&client, &cluster, &file).await;
+        let result = self.execute(&client, &cluster, file).await;
         if self.has_activated {
             release.claim_name(&client, &cluster.policies).await;
         } else {
@@ -98,80 +102,106 @@ impl Application<'_> {
         result
     }
 
-    /// Builds and tests the policy, and describes it in `fields` as a cluster would.
-    fn prepare_policy(&self, fields: &mut Fields, cluster: &Cluster) -> Result<Release> {
-        let resolve = |path: &str| match self.args.file.parent() {
+    /// Builds and tests the policy, and describes it as a cluster would.
+    fn prepare(&self, policy: &mut Policy, cluster: &Cluster) -> Result<Release> {
+        let resolve = |path: String| match self.args.file.parent() {
             Some(directory) if path != "builtin" && !path.starts_with("builtin:") => directory.join(path),
             _ => PathBuf::from(path),
         };
         let choice = Choice {
-            name: text_of(fields, "name"),
-            digest: text_of(fields, "digest"),
-            path: text_of(fields, "path").map(resolve),
-            config: text_of(fields, "config"),
-            config_file: text_of(fields, "config-file").map(resolve),
+            name: policy.name.as_deref(),
+            digest: policy.digest.as_deref(),
+            path: policy.path.take().map(resolve),
+            config: policy.config.as_deref(),
+            config_file: policy.config_file.take().map(resolve),
         };
         let release = choice.prepare(self.env, &cluster.policies, self.args.trusted)?;
 
-        fields.retain(|key, _| key != "path" && key != "config-file");
-        fields.insert("name".to_owned(), json!(release.name));
-        fields.insert("digest".to_owned(), json!(release.digest));
-        if let Some(config) = &release.config {
-            fields.insert("config".to_owned(), json!((!config.is_empty()).then(|| config.text())));
-        }
-        if fields.get("rollback-after").is_some_and(Value::is_number) {
-            fields.insert("on-failure".to_owned(), json!("fallback"));
-        }
+        policy.name = Some(release.name.clone());
+        policy.digest = Some(release.digest.clone());
+        policy.config = release.config.as_ref().map(|config| config.text().to_owned());
         Ok(release)
     }
 
-    async fn execute(&mut self, client: &AdminClient, cluster: &Cluster, file: &File) -> Result<()> {
-        let mut rollout =
-            Rollout::new(&self.plan.changes, &cluster.settings[&Item::Policy], &cluster.policies);
-        match &mut rollout {
-            Some(rollout) => self.rehearse(client, rollout, file).await.context("no setting was changed")?,
-            None => self.print(&self.plan.text()),
-        }
-        if self.args.dry_run || self.plan.changes.is_empty() {
+    async fn execute(&mut self, client: &AdminClient, cluster: &Cluster, mut file: File) -> Result<()> {
+        let request = self.review(client, cluster, &mut file).await;
+        self.print(&self.plan.text());
+        let request = request.context("no setting was changed")?;
+
+        // Nodes that are gone can only be judged under the labels and the policy that the cluster has.
+        if self.args.dry_run && request.is_some() {
             return Ok(());
         }
-
-        let changed = self.change(client, rollout).await;
-        changed.context("the file may be applied in part, so repeat the command")?;
-        note!("applied {}", plural(self.plan.changes.len() as u64, "change"));
-        Ok(())
-    }
-
-    /// Prints the verdict and the plan, and fails unless the rollout is safe.
-    async fn rehearse(&mut self, client: &AdminClient, rollout: &mut Rollout, file: &File) -> Result<()> {
-        let rehearsed = rollout.rehearse(client, self.env, self.args.allow_looser).await;
-        let (body, rehearsal) = rehearsed.with_context(|| file.line_of(&Item::Policy))?;
-        self.rehearsal = Some(body);
-
-        // Only the cluster knows the default mode of a policy.
-        let policy = self.plan.changes.iter_mut().find(|change| change.item == Item::Policy);
-        if let Some(fields) = policy.and_then(|change| change.to.as_mut()) {
-            fields.entry("on-failure".to_owned()).or_insert(json!(rehearsal.on_failure));
+        if self.args.dry_run || self.plan.changes.is_empty() {
+            return nodes::check_served(client, self.env, cluster, &file).await;
         }
 
-        self.print(&render(&rehearsal));
-        self.print(&self.plan.text());
-        rollout.check(&rehearsal)
+        self.change(client, request).await?;
+        note!("applied {}", plural(self.plan.changes.len() as u64, "change"));
+
+        let after =
+            Cluster::read(client).await.context("cannot confirm that the cluster matches the file")?;
+        let differences = Plan::new(&after, &file, self.args.prune).changes;
+        let names = Vec::from_iter(differences.iter().map(|change| change.item.to_string()));
+        ensure!(
+            names.is_empty(),
+            "the cluster has changed meanwhile, and differs from the file in {}: review that with --dry-run",
+            name_some(&names)
+        );
+        nodes::check_served(client, self.env, &after, &file).await
     }
 
-    async fn change(&mut self, client: &AdminClient, rollout: Option<Rollout>) -> Result<()> {
-        // A rebalancer that is turned off must not act on the new policy first.
-        let stops_rebalancing = |change: &&Change| {
-            change.item == Item::Rebalance && change.to.as_ref().is_some_and(|to| to["auto"] == "off")
+    /// Makes the plan, and fails unless it can be carried out. Returns its request for the nodes and the policy.
+    async fn review(
+        &mut self,
+        client: &AdminClient,
+        cluster: &Cluster,
+        file: &mut File,
+    ) -> Result<Option<ActivateRequest>> {
+        let ApplyArgs { prune, allow_looser, force, .. } = *self.args;
+        self.plan = Plan::new(cluster, file, prune);
+        requests::check_room(&cluster.settings, &self.plan.changes)?;
+        let Some(request) = placement::request(&self.plan, cluster, file, prune) else { return Ok(None) };
+
+        let trial = ActivateRequest { allow_looser, ..request.clone() };
+        let verdict = run_activation(client, self.env, trial, force, !force).await;
+        let Some((body, rehearsal)) = verdict.with_context(|| file.line_of(&Item::Policy))? else {
+            return Ok(Some(request));
         };
-        let others = self.plan.changes.iter().filter(|it| !matches!(it.item, Item::Node(_) | Item::Policy));
+        self.rehearsal = Some(body);
+        self.print(&render(&rehearsal));
+
+        if self.plan.changes_policy()
+            && let Some(policy) = &mut file.policy
+        {
+            placement::complete(policy, &rehearsal);
+            self.plan = Plan::new(cluster, file, prune);
+        }
+        placement::check(&request, &rehearsal, force)?;
+        Ok(Some(request))
+    }
+
+    async fn change(&mut self, client: &AdminClient, request: Option<ActivateRequest>) -> Result<()> {
+        const IN_PART: &str = "the file may be applied in part, so repeat the command";
+
+        // A rebalancer that is turned off must not act on the new policy first.
+        let is_on = |fields: &Option<Fields>| {
+            fields.as_ref().is_some_and(|fields| fields["auto"].as_text() == Some("on"))
+        };
+        let stops_rebalancing =
+            |change: &&Change| change.item == Item::Rebalance && is_on(&change.from) && !is_on(&change.to);
+        let others =
+            self.plan.changes.iter().filter(|change| !matches!(change.item, Item::Node(_) | Item::Policy));
         let (first, last) = others.partition(stops_rebalancing);
 
-        requests::run(client, self.env, first).await?;
-        if let Some(rollout) = rollout {
-            rollout.run(client, self.env, &mut self.has_activated).await?;
+        requests::run(client, self.env, first).await.context(IN_PART)?;
+        if let Some(request) = request {
+            placement::run(client, self.env, &request)
+                .await
+                .context("cannot change the nodes and the policy")?;
+            self.has_activated = true;
         }
-        requests::run(client, self.env, last).await
+        requests::run(client, self.env, last).await.context(IN_PART)
     }
 
     fn print(&self, text: &str) {
@@ -179,15 +209,4 @@ impl Application<'_> {
             out!("{text}");
         }
     }
-}
-
-fn check_nodes(file: &File, cluster: &Cluster) -> Result<()> {
-    let is_missing = |item: &&Item| matches!(item, Item::Node(_)) && !cluster.settings.contains_key(item);
-    if let Some(node) = file.settings.keys().find(is_missing) {
-        bail!(
-            "{}: the cluster has no {node}: start it first, or remove it from the file",
-            file.line_of(node)
-        );
-    }
-    Ok(())
 }

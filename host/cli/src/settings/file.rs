@@ -1,51 +1,69 @@
 //! Parses and validates a file of settings. Each mistake has its line. Pure.
 
-use super::model::{self, Fields, Item, LABEL, SECTIONS, Settings};
+use super::model::{Defaults, Erasure, Item, Node, Policy, Quota, Rebalance, Settings};
+use super::value::Table;
 use anyhow::{Result, anyhow, ensure};
 use headwater_node_admin_api::tenants::without_slash;
-use headwater_node_admin_api::values;
 use headwater_node_auth::Prefix;
-use serde_json::Value;
+use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use toml::Spanned;
-use toml::de::{DeTable, DeValue};
+use toml::de::{DeTable, Deserializer};
 
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct Document {
+    nodes: BTreeMap<Spanned<String>, Node>,
+    policy: Option<Spanned<Policy>>,
+    rebalance: Option<Rebalance>,
+    erasure: Option<Erasure>,
+    defaults: BTreeMap<Spanned<String>, Defaults>,
+    quotas: BTreeMap<Spanned<String>, Quota>,
+}
+
+#[derive(Default)]
 pub(super) struct File {
     name: String,
     text: String,
-    pub sections: BTreeSet<String>,
-    pub settings: Settings,
     offsets: BTreeMap<Item, usize>,
-}
-
-/// A key with its value.
-#[derive(Clone, Copy)]
-struct Entry<'a> {
-    key: &'a str,
-    offset: usize,
-    value: &'a DeValue<'a>,
+    pub sections: BTreeSet<String>,
+    pub policy: Option<Policy>,
+    /// All but the policy.
+    pub settings: Settings,
 }
 
 impl File {
     pub(super) fn parse(name: &str, text: &str) -> Result<File> {
         // This also gives a configuration the same lines on every system.
         let text = text.replace("\r\n", "\n");
-        let mut file = File {
-            name: name.to_owned(),
-            text: text.clone(),
-            sections: BTreeSet::new(),
-            settings: Settings::new(),
-            offsets: BTreeMap::new(),
-        };
+        let mut file = File { name: name.to_owned(), text: text.clone(), ..File::default() };
 
-        let root = DeTable::parse(&text).map(Spanned::into_inner).map_err(|error| {
-            let place = file.line_at(error.span().map_or(0, |span| span.start));
-            anyhow!("{place}: invalid TOML: {}", error.message())
-        })?;
-        ensure!(!root.is_empty(), "{name} has no settings: `headwater export` prints a file to start from");
+        let root = DeTable::parse(&text).map_err(|error| file.explain("invalid TOML: ", error))?;
+        file.sections = root.get_ref().keys().map(ToString::to_string).collect();
+        ensure!(
+            !file.sections.is_empty(),
+            "{name} has no settings: `headwater export` prints a file to start from"
+        );
 
-        for section in entries(&root) {
-            file.add_section(section)?;
+        let document =
+            Document::deserialize(Deserializer::from(root)).map_err(|error| file.explain("", error))?;
+        file.settings.extend(document.rebalance.map(|table| (Item::Rebalance, table.into())));
+        file.settings.extend(document.erasure.map(|table| (Item::Erasure, table.into())));
+        if let Some(policy) = document.policy {
+            file.offsets.insert(Item::Policy, policy.span().start);
+            file.policy = Some(policy.into_inner());
+        }
+        for (key, node) in document.nodes {
+            let cause = format!("`{key}`: expected the id of a node, as in 1 = {{ slots = 2 }}");
+            let id = key.get_ref().parse().map_err(|_| file.mistake(&key, cause))?;
+            file.add(&key, Item::Node(id), node.into())?;
+        }
+        for (key, defaults) in document.defaults {
+            file.add(&key, Item::Defaults(file.prefix(&key)?), defaults.into())?;
+        }
+        for (key, quota) in document.quotas {
+            file.add_quotas(&key, quota)?;
         }
         Ok(file)
     }
@@ -60,152 +78,43 @@ impl File {
         format!("{}, line {line}", self.name)
     }
 
-    fn mistake(&self, entry: Entry<'_>, cause: impl AsRef<str>) -> anyhow::Error {
-        anyhow!("{}: `{}`: {}", self.line_at(entry.offset), entry.key, cause.as_ref())
+    fn mistake<T>(&self, place: &Spanned<T>, cause: impl Display) -> anyhow::Error {
+        anyhow!("{}: {cause}", self.line_at(place.span().start))
     }
 
-    fn table<'a>(&self, entry: Entry<'a>) -> Result<Vec<Entry<'a>>> {
-        let expected = || self.mistake(entry, "expected a table, as `headwater export` prints it");
-        entry.value.as_table().map(entries).ok_or_else(expected)
+    fn explain(&self, kind: &str, mut error: toml::de::Error) -> anyhow::Error {
+        let line = self.line_at(error.span().map_or(0, |span| span.start));
+        // Without its input, the error names the key instead of quoting the line.
+        error.set_input(None);
+        anyhow!("{line}: {kind}{}", error.to_string().trim_end().replace('\n', ", "))
     }
 
-    fn add_section(&mut self, section: Entry<'_>) -> Result<()> {
-        if !SECTIONS.contains(&section.key) {
-            return Err(self.mistake(section, format!("unknown section: expected {}", SECTIONS.join(", "))));
-        }
-        self.sections.insert(section.key.to_owned());
-
-        let table = self.table(section)?;
-        match section.key {
-            "nodes" => table.into_iter().try_for_each(|node| self.add_node(node)),
-            "policy" => self.add_policy(section, &table),
-            "rebalance" => self.add(Item::Rebalance, section, &table, Fields::new()),
-            "erasure" => self.add(Item::Erasure, section, &table, Fields::new()),
-            "defaults" => table.into_iter().try_for_each(|defaults| self.add_defaults(defaults)),
-            _ => table.into_iter().try_for_each(|quota| self.add_quotas(quota)),
-        }
-    }
-
-    fn add_node(&mut self, node: Entry<'_>) -> Result<()> {
-        let id = node
-            .key
-            .parse()
-            .map_err(|_| self.mistake(node, "expected the id of a node, as in 1 = { slots = 2 }"))?;
-        let mut table = self.table(node)?;
-
-        let mut fields = Fields::new();
-        for labels in table.extract_if(.., |entry| entry.key == "labels") {
-            for label in self.table(labels)? {
-                let value = scalar(label.value);
-                let text = model::text(&value).map_err(|cause| self.mistake(label, cause))?;
-                fields.insert(format!("{LABEL}{}", label.key), text.into());
-            }
-            values::label_table(model::labels(&fields)).map_err(|cause| self.mistake(labels, cause))?;
-        }
-        self.add(Item::Node(id), node, &table, fields)
-    }
-
-    fn add_policy(&mut self, section: Entry<'_>, table: &[Entry<'_>]) -> Result<()> {
-        self.add(Item::Policy, section, table, Fields::new())?;
-
-        let fields = &self.settings[&Item::Policy];
-        let has = |key| fields.get(key).is_some_and(|value| !value.is_null());
-        let cause = if !has("name") && !has("path") && !has("digest") {
-            "expected a `path`, or the `name` or `digest` of a stored policy"
-        } else if has("path") && has("digest") {
-            "`path` and `digest` exclude each other: remove one"
-        } else if has("config") && has("config-file") {
-            "`config` and `config-file` exclude each other: remove one"
-        } else if has("rollback-after") && model::text_of(fields, "on-failure") == Some("refuse") {
-            "`rollback-after` would lift the policy's constraints: remove it, or set `on-failure` to \"fallback\""
-        } else {
-            return Ok(());
-        };
-        Err(self.mistake(section, cause))
-    }
-
-    fn add_defaults(&mut self, entry: Entry<'_>) -> Result<()> {
-        let item = Item::Defaults(self.prefix(entry)?);
-        self.add(item, entry, &self.table(entry)?, Fields::new())
-    }
-
-    fn add_quotas(&mut self, entry: Entry<'_>) -> Result<()> {
-        let prefix = format!("{}/", without_slash(&self.prefix(entry)?));
-        let mut own = self.table(entry)?;
-        let each = own.extract_if(.., |entry| entry.key == "each").next();
-
-        let mut quotas = Vec::new();
-        if let Some(each) = each {
-            let example =
-                |_| self.mistake(each, "expected the limits of each segment, as in each = { streams = 100 }");
-            quotas.push((true, each, self.table(each).map_err(example)?));
-        }
-        if each.is_none() || !own.is_empty() {
-            quotas.push((false, entry, own));
+    fn add_quotas(&mut self, key: &Spanned<String>, mut quota: Quota) -> Result<()> {
+        let prefix = format!("{}/", without_slash(&self.prefix(key)?));
+        let each = quota.each.take().map(Table::from);
+        let own = Table::from(quota);
+        if each.as_ref().unwrap_or(&own).is_empty() {
+            return Err(self.mistake(key, "a quota needs `streams`, `bytes` or `live-readers`"));
         }
 
-        for (each, entry, limits) in quotas {
-            if limits.is_empty() {
-                return Err(self.mistake(entry, "a quota needs `streams`, `bytes` or `live-readers`"));
-            }
-            self.add(Item::Quota { prefix: prefix.clone(), each }, entry, &limits, Fields::new())?;
+        if !own.is_empty() {
+            self.add(key, Item::Quota { prefix: prefix.clone(), each: false }, own)?;
         }
-        Ok(())
+        each.map_or(Ok(()), |limits| self.add(key, Item::Quota { prefix, each: true }, limits))
     }
 
-    fn prefix(&self, entry: Entry<'_>) -> Result<String> {
-        let prefix = entry.key.parse::<Prefix>().map_err(|cause| self.mistake(entry, cause))?;
+    fn prefix(&self, key: &Spanned<String>) -> Result<String> {
+        let prefix = key.get_ref().parse::<Prefix>().map_err(|cause| self.mistake(key, cause))?;
         Ok(prefix.as_str().to_owned())
     }
 
-    /// Adds an item with `fields` and the values in `table`.
-    fn add(&mut self, item: Item, head: Entry<'_>, table: &[Entry<'_>], mut fields: Fields) -> Result<()> {
-        if self.settings.contains_key(&item) {
-            return Err(self.mistake(head, format!("{item} is already set in {}", self.line_of(&item))));
+    fn add(&mut self, key: &Spanned<String>, item: Item, table: Table) -> Result<()> {
+        if self.settings.insert(item.clone(), table).is_some() {
+            return Err(self.mistake(key, format!("{item} is also set in {}", self.line_of(&item))));
         }
-
-        for &entry in table {
-            let known = item.keys().iter().find(|(key, _)| *key == entry.key);
-            let (_, parse) = known.ok_or_else(|| self.mistake(entry, unknown_key(&item)))?;
-            let value = parse(&scalar(entry.value)).map_err(|cause| self.mistake(entry, cause))?;
-            fields.insert(entry.key.to_owned(), value);
-        }
-
-        self.offsets.insert(item.clone(), head.offset);
-        self.settings.insert(item, fields);
+        self.offsets.insert(item, key.span().start);
         Ok(())
     }
-}
-
-/// In the order of the file.
-fn entries<'a>(table: &'a DeTable<'a>) -> Vec<Entry<'a>> {
-    let mut entries = Vec::from_iter(table.iter().map(|(key, value)| Entry {
-        key: key.get_ref(),
-        offset: key.span().start,
-        value: value.get_ref(),
-    }));
-    entries.sort_by_key(|entry| entry.offset);
-    entries
-}
-
-/// Null for a type that no key takes.
-fn scalar(value: &DeValue<'_>) -> Value {
-    match value {
-        DeValue::String(text) => Value::from(&**text),
-        DeValue::Integer(number) => u64::from_str_radix(number.as_str(), number.radix()).ok().into(),
-        DeValue::Boolean(switch) => Value::from(*switch),
-        _ => Value::Null,
-    }
-}
-
-fn unknown_key(item: &Item) -> String {
-    let table = match item {
-        Item::Node(_) => Some("labels"),
-        Item::Quota { each: false, .. } => Some("each"),
-        _ => None,
-    };
-    let keys = Vec::from_iter(item.keys().iter().map(|(key, _)| *key).chain(table));
-    format!("unknown key for {item}: expected {}", keys.join(", "))
 }
 
 #[cfg(test)]
@@ -216,18 +125,14 @@ mod tests {
     fn a_mistake_has_its_line_and_cause() {
         for (text, line, cause) in [
             ("[nodes]\n1 = { slots = 1", 2, "invalid TOML"),
-            ("\n[quota]", 2, "unknown section"),
-            ("[[quotas]]", 1, "expected a table"),
+            ("\n[quota]", 2, "unknown field `quota`"),
+            ("[[quotas]]", 1, "expected a map"),
             ("[nodes]\na = {}", 2, "the id of a node"),
             ("[nodes.1]\n\nslots = -1", 3, "a whole number"),
-            ("[nodes.1]\nzone = 'a'", 2, "expected slots, labels"),
-            ("[nodes.1.labels]\nzone = 'a'\nrack = 7", 3, "text in quotes"),
+            ("[nodes.1]\nzone = 'a'", 2, "expected `slots` or `labels`"),
+            ("[nodes.1.labels]\nzone = 'a'\nrack = 7", 3, "expected a string, in `nodes.1.labels.rack`"),
             ("[nodes.1]\nlabels = { 'a=b' = 'c' }", 2, "equals sign"),
-            ("[nodes]\n1 = {}\n01 = {}", 3, "already set in f.toml, line 2"),
-            ("[policy]\nconfig = ''", 1, "expected a `path`"),
-            ("[policy]\npath = 'a'\ndigest = 'b'", 1, "exclude each other"),
-            ("[policy]\nname = 'a'\nconfig = ''\nconfig-file = 'b'", 1, "exclude each other"),
-            ("[policy]\nname = 'a'\non-failure = 'refuse'\nrollback-after = 3", 1, "would lift"),
+            ("[nodes]\n01 = {}\n1 = {}", 3, "also set in f.toml, line 2"),
             ("[policy]\nname = 'a'\non-failure = 'ignore'", 3, "`fallback` or `refuse`"),
             ("[rebalance]\nauto = true", 2, r#""on" or "off""#),
             ("[rebalance]\nbudget = 0", 2, "1 to 60000"),
@@ -242,7 +147,7 @@ mod tests {
             ("[quotas]\n'/a/' = { each = true }", 2, "each = {"),
             ("[quotas]\n'/a/' = { bytes = '10G' }", 2, "ambiguous"),
             ("[quotas]\n'/a/' = { streams = 1.5 }", 2, "a whole number"),
-            ("[quotas]\n'/a/' = { streams = 1 }\n'/%61' = { streams = 2 }", 3, "already set"),
+            ("[quotas]\n'/a/' = { streams = 1 }\n'/%61' = { streams = 2 }", 2, "also set in f.toml, line 3"),
         ] {
             for text in [text.to_owned(), text.replace('\n', "\r\n")] {
                 let error = File::parse("f.toml", &text).err().expect(&text).to_string();

@@ -1,210 +1,103 @@
-//! Finds a safe order for the changes of nodes and of the policy, and makes them.
-//!
-//! Each is a request of its own, so the cluster rehearses the states in between too.
+//! Rehearses the change of nodes and of the policy, and makes it in one request.
 
-use super::model::{Fields, Item, labels, text_of};
-use super::plan::Change;
+use super::cluster::{Cluster, strictest_mode};
+use super::file::File;
+use super::model::{Item, Policy};
+use super::plan::{Change, Fields, LABEL, Plan};
+use super::scalars::{Faults, Mode};
+use super::value::Value;
 use crate::client::AdminClient;
 use crate::output::format::sanitize;
-use crate::paths;
 use crate::policy::wait_for_compilation;
-use crate::rehearsal::{self, Attempt};
-use anyhow::{Context, Result, anyhow, bail, ensure};
-use headwater_node_admin_api::nodes::UpdateNodeRequest;
-use headwater_node_admin_api::policies::{ActivateRequest, PolicyList};
-use headwater_node_admin_api::rehearsal::{NodeChange, RegressionKind, Rehearsal, RehearsalRequest};
+use anyhow::{Result, bail, ensure};
+use headwater_node_admin_api::nodes::Node;
+use headwater_node_admin_api::policies::ActivateRequest;
+use headwater_node_admin_api::rehearsal::{NodeChange, Rehearsal};
 use headwater_node_env::Env;
-use serde_json::Value;
-use std::collections::BTreeMap;
 
-const HOW_TO_SPLIT: &str = "found no order of the changes that is safe at every step. Split the file: first add labels \
-    with new keys and make the policy use those, and then change or remove the old ones";
-
-#[derive(Clone, PartialEq)]
-enum Step {
-    /// Gives a node its state at one of the stages of [`stages`].
-    Node {
-        stage: usize,
-        state: NodeChange,
-    },
-    Activate,
-}
-
-pub(super) struct Rollout {
-    steps: Vec<Step>,
-    /// The active policy with its settings, unless `changes_policy`.
-    activation: ActivateRequest,
-    changes_policy: bool,
-}
-
-impl Rollout {
-    /// `None` if no node and no policy changes.
-    pub(super) fn new(changes: &[Change], active: &Fields, cluster: &PolicyList) -> Option<Rollout> {
-        let mut steps = vec![Step::Activate];
-        let mut policy = None;
-        for change in changes {
-            match change {
-                Change { item: Item::Node(id), from: Some(from), to: Some(to), .. } => {
-                    let [from, to] = [from, to].map(|fields| node_state(*id, fields));
-                    for (stage, state) in stages(from, to) {
-                        let position = if stage == 0 { position_of_activation(&steps) } else { steps.len() };
-                        steps.insert(position, Step::Node { stage, state });
-                    }
-                }
-                Change { item: Item::Policy, to, .. } => policy = to.as_ref(),
-                _ => {}
-            }
-        }
-
-        let changes_policy = policy.is_some();
-        let activation = activation(policy.unwrap_or(active), cluster);
-        (changes_policy || steps.len() > 1).then_some(Rollout { steps, activation, changes_policy })
-    }
-
-    /// Rehearses orders until one is safe. A step that leads to an unsafe state is postponed to the end.
-    pub(super) async fn rehearse(
-        &mut self,
-        client: &AdminClient,
-        env: &Env,
-        allow_looser: bool,
-    ) -> Result<(Value, Rehearsal)> {
-        let mut tried = Vec::new();
-        loop {
-            let (positions, request) = self.request(allow_looser);
-            let attempt = rehearsal::run(client, env, &self.activation.digest, &request, true).await;
-            let (body, rehearsal) = match attempt.map_err(explain_old_node)? {
-                Attempt::Done(body, rehearsal) => (body, *rehearsal),
-                Attempt::Failed(error) => return Err(error),
-            };
-
-            let only_order_fails = rehearsal.regressions.iter().all(|it| it.kind == RegressionKind::Interim);
-            let culprit = rehearsal.unsafe_change.and_then(|change| positions.get(change));
-            let Some(&culprit) = culprit.filter(|_| only_order_fails) else { return Ok((body, rehearsal)) };
-
-            tried.push(self.steps.clone());
-            self.steps[culprit..].rotate_left(1);
-            if tried.contains(&self.steps) {
-                return Ok((body, rehearsal));
-            }
-        }
-    }
-
-    /// The steps with their positions, except those that follow a later stage of their node.
-    fn needed(&self) -> impl Iterator<Item = (usize, &Step)> {
-        let mut reached = BTreeMap::new();
-        self.steps.iter().enumerate().filter(move |(_, step)| {
-            let Step::Node { stage, state } = step else { return true };
-            let latest = reached.entry(state.node).or_insert(*stage);
-            *latest = *stage.max(latest);
-            latest == stage
-        })
-    }
-
-    fn request(&self, allow_looser: bool) -> (Vec<usize>, RehearsalRequest) {
-        let ActivateRequest { config, on_failure, rollback_after, .. } = self.activation.clone();
-        // A node that gets the label that a rule requires is permitted by that rule, which is not lifted.
-        let allow_looser = allow_looser || !self.changes_policy;
-        let mut request =
-            RehearsalRequest { config, on_failure, rollback_after, allow_looser, ..Default::default() };
-
-        let activation = position_of_activation(&self.steps);
-        for (position, step) in self.needed() {
-            let Step::Node { state, .. } = step else { continue };
-            let side =
-                if position < activation { &mut request.nodes_before } else { &mut request.nodes_after };
-            side.push(state.clone());
-        }
-        (self.needed().map(|(position, _)| position).collect(), request)
-    }
-
-    /// Fails with a remedy unless the rehearsal allows the changes.
-    pub(super) fn check(&self, rehearsal: &Rehearsal) -> Result<()> {
-        let kinds = Vec::from_iter(rehearsal.regressions.iter().map(|it| &it.kind));
-        match &kinds[..] {
-            [] if rehearsal.passed => {}
-            [RegressionKind::Interim] => bail!(HOW_TO_SPLIT),
-            [_, ..] if kinds.iter().all(|kind| kind.is_lift() || **kind == RegressionKind::Interim) => {
-                bail!("the file lifts rules: keep them, or pass --allow-looser")
-            }
-            _ => bail!("the rehearsal failed: correct the labels, the slots or the policy"),
-        }
-
-        // Otherwise the cluster would never match the file.
-        let ignores_mode =
-            self.activation.on_failure.zip(rehearsal.on_failure).is_some_and(|(given, used)| given != used);
-        ensure!(!ignores_mode, "`on-failure` does not apply to this policy, which never fails: remove it");
-        Ok(())
-    }
-
-    /// Sets `is_active` once the policy is.
-    pub(super) async fn run(&self, client: &AdminClient, env: &Env, is_active: &mut bool) -> Result<()> {
-        // Before the first step, so that the states in between are short.
-        wait_for_compilation(client, env, &self.activation.digest).await?;
-
-        for (_, step) in self.needed() {
-            match step {
-                Step::Node { state, .. } => {
-                    let NodeChange { node, slots, labels } = state.clone();
-                    let request = UpdateNodeRequest { slots, labels, draining: None };
-                    let updated = client.submit(&paths::admin_node(node), &request).await;
-                    updated.with_context(|| format!("cannot change node {node}"))?;
-                }
-                Step::Activate if self.changes_policy => {
-                    let activated = client.submit("/admin/policies/activate", &self.activation).await;
-                    let body = activated.context("cannot activate the policy")?;
-                    *is_active = true;
-                    if let Some(cause) = body["without_effect"].as_str() {
-                        note!("warning: {}", sanitize(cause));
-                    }
-                }
-                Step::Activate => {}
-            }
-        }
-        Ok(())
-    }
-}
-
-fn explain_old_node(error: anyhow::Error) -> anyhow::Error {
-    if error.to_string().starts_with("invalid JSON request body: unknown field") {
-        return anyhow!(
-            "this node's release cannot rehearse a file of settings: pass an upgraded one as --admin"
-        );
-    }
-    error
-}
-
-fn position_of_activation(steps: &[Step]) -> usize {
-    steps.iter().take_while(|step| **step != Step::Activate).count()
-}
-
-fn number(fields: &Fields, key: &str) -> Option<u32> {
-    fields.get(key)?.as_u64()?.try_into().ok()
-}
-
-fn node_state(node: u64, fields: &Fields) -> NodeChange {
-    NodeChange { node, slots: number(fields, "slots"), labels: Some(labels(fields)) }
-}
-
-/// The stages that change a node: it gets its new labels and more slots, then its new values, and then loses the rest.
-fn stages(from: NodeChange, to: NodeChange) -> Vec<(usize, NodeChange)> {
-    let union = |states: [&NodeChange; 2]| {
-        let labels = states.into_iter().flat_map(|state| state.labels.clone().unwrap_or_default());
-        NodeChange { node: from.node, slots: from.slots.max(to.slots), labels: Some(labels.collect()) }
+/// The request for a plan, or `None` if no node and no policy changes. The cluster decides what it omits.
+pub(super) fn request(plan: &Plan, cluster: &Cluster, file: &File, prune: bool) -> Option<ActivateRequest> {
+    let active = &cluster.policies;
+    let mut request = ActivateRequest {
+        digest: active.active.clone(),
+        // The command rehearses it in steps, to show its progress.
+        check: Some(false),
+        replaces: Some(active.settings.version),
+        ..ActivateRequest::default()
     };
 
-    let states = [from.clone(), union([&to, &from]), union([&from, &to]), to.clone()];
-    let changes = states.array_windows().enumerate().filter(|(_, [old, new])| old != new);
-    changes.map(|(stage, [_, new])| (stage, new.clone())).collect()
+    for change in &plan.changes {
+        if let Change { item: Item::Node(id), to: Some(to), .. } = change {
+            request.nodes.push(node_change(*id, to));
+        }
+    }
+    // A node of release 0.2.0 reports no flags, and takes no condition on nodes.
+    if cluster.nodes.iter().any(|node| node.own_slots.is_some()) {
+        let planned_on = |node: &Node| NodeChange {
+            node: node.id,
+            slots: Some(node.slots),
+            labels: Some(node.labels.clone()),
+        };
+        request.replaces_nodes = cluster.nodes.iter().map(planned_on).collect();
+    }
+
+    if plan.changes_policy()
+        && let Some(policy) = file.policy.clone()
+    {
+        request.digest = policy.digest.unwrap_or_default();
+        request.config = policy.config;
+        request.on_failure = policy.on_failure.map(|mode| mode.0);
+        request.rollback_after = policy.rollback_after.map(|faults| faults.0);
+        if prune {
+            request.config.get_or_insert_default();
+            request.rollback_after.get_or_insert(0);
+        }
+        if prune && request.digest == active.active {
+            request.on_failure.get_or_insert(strictest_mode(active));
+        }
+    }
+    if plan.changes_policy() || !request.nodes.is_empty() { Some(request) } else { None }
 }
 
-/// Leaves nothing to be inherited, because the plan has decided that.
-fn activation(policy: &Fields, cluster: &PolicyList) -> ActivateRequest {
-    ActivateRequest {
-        digest: text_of(policy, "digest").unwrap_or_default().to_owned(),
-        config: Some(text_of(policy, "config").unwrap_or_default().to_owned()),
-        on_failure: text_of(policy, "on-failure").and_then(|mode| mode.parse().ok()),
-        rollback_after: Some(number(policy, "rollback-after").unwrap_or(0)),
-        replaces: Some(cluster.settings.version),
-        ..ActivateRequest::default()
+fn node_change(node: u64, fields: &Fields) -> NodeChange {
+    let slots =
+        if let Some(Value::Count(slots)) = fields.get("slots") { u32::try_from(*slots).ok() } else { None };
+    let labels = fields
+        .iter()
+        .filter_map(|(key, value)| Some((key.strip_prefix(LABEL)?.into(), value.as_text()?.into())));
+    NodeChange { node, slots, labels: Some(labels.collect()) }
+}
+
+/// Adds what the cluster has decided about the settings that the file omits, unless it just keeps them.
+pub(super) fn complete(policy: &mut Policy, rehearsal: &Rehearsal) {
+    policy.on_failure = rehearsal.on_failure.map(Mode);
+    if rehearsal.config.as_deref() == Some("") {
+        policy.config = Some(String::new());
     }
+    if rehearsal.rollback_after == Some(0) {
+        policy.rollback_after = Some(Faults(0));
+    }
+}
+
+/// Fails with a remedy unless the rehearsal allows the request.
+pub(super) fn check(request: &ActivateRequest, rehearsal: &Rehearsal, force: bool) -> Result<()> {
+    // Otherwise the cluster would never match the file.
+    let ignores_mode = request.on_failure.is_some() && request.on_failure != rehearsal.on_failure;
+    ensure!(!ignores_mode, "`on-failure` does not apply to this policy, which never fails: remove it");
+
+    if rehearsal.passed || force {
+        return Ok(());
+    }
+    let only_lifts = rehearsal.regressions.iter().all(|regression| regression.kind.is_lift());
+    ensure!(!only_lifts, "the file lifts rules: keep them, or pass --allow-looser");
+    bail!("the rehearsal failed: correct the labels, the slots or the policy, or pass --force")
+}
+
+pub(super) async fn run(client: &AdminClient, env: &Env, request: &ActivateRequest) -> Result<()> {
+    wait_for_compilation(client, env, &request.digest).await?;
+    let body = client.submit("/admin/policies/activate", request).await?;
+    if let Some(cause) = body["without_effect"].as_str() {
+        note!("warning: {}", sanitize(cause));
+    }
+    Ok(())
 }

@@ -1,21 +1,40 @@
 //! Makes the changes of quotas, defaults, erasure and rebalancing, many at a time.
 
-use super::model::{Fields, Item};
-use super::plan::Change;
+use super::model::{Item, Settings};
+use super::plan::{Change, Fields};
 use crate::client::AdminClient;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use headwater_node_admin_api::defaults::PrefixQuery;
 use headwater_node_admin_api::tenants::QuotaQuery;
 use headwater_node_env::Env;
+use headwater_node_metadata::MAX_DEFAULTS;
+use headwater_node_metadata::tenant::MAX_QUOTAS;
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Each request waits for a write to the store, which those in flight share. A node accepts 512 connections.
 const CONCURRENCY: usize = 128;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Fails if the changes would stop halfway, at the limit on the number of prefixes.
+pub(super) fn check_room(current: &Settings, changes: &[Change]) -> Result<()> {
+    for (section, limit) in [("defaults", MAX_DEFAULTS), ("quotas", MAX_QUOTAS)] {
+        let items = current.keys().chain(changes.iter().map(|change| &change.item));
+        let prefixes = items.filter(|item| item.section() == section).filter_map(Item::prefix);
+        let peak = BTreeSet::from_iter(prefixes).len();
+        ensure!(
+            peak <= limit,
+            "{peak} prefixes would have {section} at once, but the limit is {limit}. New ones are set before old ones \
+             are removed, so that no stream escapes both: add at least {} fewer in one run, or remove some first",
+            peak - limit
+        );
+    }
+    Ok(())
+}
 
 pub(super) async fn run(client: &AdminClient, env: &Env, mut changes: Vec<&Change>) -> Result<()> {
     changes.sort_by_key(|change| wave(change));
@@ -54,7 +73,7 @@ async fn send(client: &AdminClient, change: &Change) -> Result<()> {
         Item::Defaults(prefix) => ("/admin/defaults", PrefixQuery { prefix }.to_string()),
         Item::Erasure => ("/admin/erasure", String::new()),
         Item::Rebalance => ("/admin/rebalance/auto", String::new()),
-        Item::Node(_) | Item::Policy => unreachable!("these changes are part of a rollout"),
+        Item::Node(_) | Item::Policy => unreachable!("these changes are part of the placement"),
     };
     if let Some(fields) = &change.to {
         return client.post(path, &body(&change.item, fields)).await.map(drop);
@@ -68,8 +87,8 @@ async fn send(client: &AdminClient, change: &Change) -> Result<()> {
 
 fn body(item: &Item, fields: &Fields) -> Value {
     let mut body = Value::from_iter(fields.iter().map(|(key, value)| match key.as_str() {
-        "auto" => ("enabled".to_owned(), json!(value == "on")),
-        _ => (key.replace('-', "_"), value.clone()),
+        "auto" => ("enabled".to_owned(), json!(value.as_text() == Some("on"))),
+        _ => (key.replace('-', "_"), json!(value)),
     }));
 
     if let Some(prefix) = item.prefix() {

@@ -1,9 +1,9 @@
 //! Large files, and runs that do not reach their end.
 
-use super::{FILE, apply, export, recorded_after, requiring};
+use super::{FILE, apply, apply_nothing, export, recorded_after, requiring};
 use crate::harness::operator::{expect_on, placed_stream, start};
 use crate::harness::{Cluster, NODES, Wal, next, sleep_ms, until};
-use crate::scenarios::scenario_on;
+use crate::scenarios::{scenario, scenario_on};
 use anyhow::{Context, Result, ensure};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -40,6 +40,46 @@ fn ten_thousand_quotas_are_set_and_removed_within_a_minute_each() {
 }
 
 #[test]
+fn a_file_that_would_pass_the_limit_on_prefixes_changes_nothing() {
+    let defaults = |parent: &str, count| {
+        let lines = (0..count).map(|number| format!("'/{parent}/{number}/' = {{ ttl = '1d' }}\n"));
+        format!("[defaults]\n{}", String::from_iter(lines))
+    };
+    scenario(async |cluster| {
+        start(cluster, 1).await?;
+        apply(cluster, defaults("old", 6000), "", 0, &[]).await?;
+
+        for (file, cause) in [
+            (defaults("new", 6000), "12000 prefixes would have defaults"),
+            (quotas(100_001), "100001 prefixes would have quotas"),
+        ] {
+            let file = format!("nodes.1.slots = 2\n{file}");
+            for flags in ["--prune", "--prune --dry-run"] {
+                apply_nothing(cluster, &file, flags, 1, &["no setting was changed", cause]).await?;
+            }
+        }
+
+        // As the refusal says.
+        apply(cluster, defaults("new", 4000), "--prune", 0, &["applied 10000 changes"]).await?;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_change_by_somebody_else_during_the_run_fails_it() {
+    scenario_on(Wal::Objects, async |cluster| {
+        start_on_a_bucket(cluster).await?;
+        let file = format!("erasure.deadline = '1d'\n{}", quotas(2000));
+        let interfere = async {
+            until(|| count_quotas(cluster, 1) > 0).await;
+            expect_on(cluster, 2, "erasure --deadline 7d", 0, &[]).await
+        };
+        tokio::try_join!(biased; apply(cluster, &file, "", 1, &["differs from the file in erasure"]), interfere)?;
+        Ok(())
+    });
+}
+
+#[test]
 fn a_command_that_is_killed_at_any_step_is_completed_by_the_next() {
     scenario_on(Wal::Objects, async |cluster| {
         start_on_a_bucket(cluster).await?;
@@ -49,8 +89,8 @@ fn a_command_that_is_killed_at_any_step_is_completed_by_the_next() {
         };
         apply(cluster, file("first"), "--prune", 0, &[]).await?;
 
-        // Two new labels, the activation, two old labels, and then the quotas.
-        for steps in 1..=6 {
+        // The labels with the policy, and then the quotas.
+        for steps in 1..=3 {
             let file = file(&format!("key{steps}"));
             let (last, _) = recorded_after(cluster, 0).await?.pop().context("no record")?;
             let reached = async {

@@ -1,7 +1,7 @@
 //! What a file changes, and what the command prints.
 
 use super::{DIFFERS, apply, apply_nothing, export, recorded};
-use crate::harness::operator::{expect_on, start};
+use crate::harness::operator::{expect_on, start, start_with};
 use crate::scenarios::scenario;
 use anyhow::ensure;
 use headwater_harness::prebuilt;
@@ -58,13 +58,14 @@ fn only_prune_removes_and_only_within_a_section() {
         }
 
         let file = "nodes.1.labels.a = 'b'\nquotas.'/a'.streams = 1";
-        apply_nothing(cluster, file, "", 0, &["keeping 3 unlisted settings", "labels.c of node 1"]).await?;
-        apply(cluster, file, "--prune", 0, &["- quota of each segment of /a/", "plan: 3 changes"]).await?;
+        apply_nothing(cluster, file, "", 0, &["keeping 4 unlisted settings", "labels.c of node 1"]).await?;
+        let texts = ["- quota of each segment of /a/", "left alone: policy, defaults /a/", "plan: 4 changes"];
+        apply(cluster, file, "--prune", 0, &texts).await?;
 
         let exported = export(cluster).await?;
         for line in [
             r#"1 = { slots = 1, labels = { a = "b" } }"#,
-            r#"2 = { slots = 1, labels = { e = "f" } }"#,
+            "2 = { slots = 1, labels = {} }",
             r#""/a/" = { ttl = "1d" }"#,
             r#""/a/" = { streams = 1 }"#,
         ] {
@@ -73,6 +74,56 @@ fn only_prune_removes_and_only_within_a_section() {
 
         apply(cluster, "quotas.'/a/'.streams = 'none'", "", 0, &["- quota /a/"]).await?;
         ensure!(export(cluster).await?.ends_with("[quotas]\n"));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_deleted_line_is_named_and_prune_resets_it() {
+    const FULL: &str = "[nodes]
+1 = { slots = 5, labels = { zone = 'b', rack = '1' } }
+2 = { slots = 6, labels = { zone = 'c' } }
+[rebalance]
+auto = 'on'
+budget = 7
+cooldown = '1h'
+[erasure]
+deadline = '7d'";
+    scenario(async |cluster| {
+        start_with(cluster, 2, |config| {
+            config.node.slots = 3;
+            config.node.label = vec![vec![("zone".to_owned(), "a".to_owned())]];
+        })
+        .await?;
+        let initial = export(cluster).await?;
+        apply(cluster, FULL, "", 0, &[]).await?;
+
+        let omitted = "left alone: node 1, node 2, policy, rebalance, erasure";
+        apply_nothing(cluster, "[quotas]", "--prune", 0, &[omitted]).await?;
+
+        let file = "[nodes]\n1 = {}\n[rebalance]\n[erasure]";
+        let kept = "labels.rack of node 1, labels.zone of node 1, slots of node 1, node 2, auto of rebalance, \
+            budget of rebalance, cooldown of rebalance, deadline of erasure";
+        apply_nothing(cluster, file, "", 0, &[kept]).await?;
+        apply_nothing(cluster, file, "--prune --dry-run", DIFFERS, &["slots 5 -> 3", "slots 6 -> 3"]).await?;
+        apply(cluster, file, "--prune", 0, &[]).await?;
+        assert_eq!(export(cluster).await?, initial);
+
+        // A table of labels also overrides those of the flags.
+        apply(cluster, "nodes.1.labels = {}", "--prune", 0, &[r#"labels.zone "a" -> none"#]).await?;
+        apply_nothing(cluster, export(cluster).await?, "--prune --dry-run", 0, &[]).await?;
+        Ok(())
+    });
+}
+
+#[test]
+fn none_lifts_a_limit_and_an_omitted_one_stays() {
+    scenario(async |cluster| {
+        start(cluster, 1).await?;
+        apply(cluster, "defaults.'/a/' = { ttl = '1d', retain-age = '2h', retain-bytes = 9 }", "", 0, &[])
+            .await?;
+        apply(cluster, "defaults.'/a/' = { ttl = 'none', retain-bytes = 'none' }", "", 0, &[]).await?;
+        ensure!(export(cluster).await?.contains(r#""/a/" = { retain-age = "2h" }"#));
         Ok(())
     });
 }
@@ -104,6 +155,9 @@ fn a_mistake_anywhere_changes_nothing() {
         for (rest, cause) in [
             ("defaults.'/a/'.ttl = '5'", "it has no unit"),
             ("nodes.7.slots = 1", "the cluster has no node 7"),
+            ("policy.config = ''", "expected a `path`"),
+            ("policy = { path = 'a', digest = 'b' }", "exclude each other"),
+            ("policy = { name = 'a', config = '', config-file = 'b' }", "exclude each other"),
             ("policy.digest = 'abc'", "give its `path`"),
             ("policy.path = 'missing.wasm'", "/git/missing.wasm"),
             ("policy = { path = 'builtin:rules', config = 'plaice = 1' }", "plaice"),
@@ -150,8 +204,8 @@ fn a_component_is_exported_by_digest_and_applied_by_path() {
         cluster.write_operator_file("/git/mine.wasm", component)?;
         cluster.write_operator_file("/git/mine.toml", "# one\r\n# two\r\n")?;
 
-        let file =
-            "[policy]\nname = 'mine'\npath = 'mine.wasm'\nconfig-file = 'mine.toml'\nrollback-after = 3";
+        let file = "[policy]\nname = 'mine'\npath = 'mine.wasm'\nconfig-file = 'mine.toml'\n\
+            on-failure = 'fallback'\nrollback-after = 3";
         apply(cluster, file, "", 0, &["applied 1 change"]).await?;
         let exported = export(cluster).await?;
         let expected = format!(
@@ -163,7 +217,8 @@ fn a_component_is_exported_by_digest_and_applied_by_path() {
         for file in [file, &exported, "policy.name = 'mine'"] {
             apply(cluster, file, "--dry-run", 0, &[]).await?;
         }
-        apply(cluster, "policy.name = 'mine'", "--prune", 0, &["config, rollback-after 3 -> none"]).await?;
+        let reset = r#"config, on-failure "fallback" -> "refuse", rollback-after 3 -> none"#;
+        apply(cluster, "policy.name = 'mine'", "--prune", 0, &[reset]).await?;
         apply(cluster, "policy.name = 'mine'", "--prune --dry-run", 0, &[]).await?;
         Ok(())
     });

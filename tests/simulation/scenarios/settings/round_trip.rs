@@ -69,7 +69,7 @@ async fn deploy_at_random(cluster: &Cluster, random: &mut Random) -> Result<()> 
             "policy deploy builtin:rendezvous --name other",
             "policy deploy builtin:rules --config /git/config",
             "policy deploy builtin:rules --config /git/config --on-failure fallback",
-            "policy deploy builtin:rules --config /git/config --rollback-after 7",
+            "policy deploy builtin:rules --config /git/config --on-failure fallback --rollback-after 7",
         ],
     );
     cluster.command(1, &Vec::from_iter(line.split(' '))).await.map(drop)

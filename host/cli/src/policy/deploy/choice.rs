@@ -9,7 +9,7 @@ use headwater_node_metadata::Digest;
 use headwater_node_metadata::decision::Config;
 use std::path::PathBuf;
 
-/// What the file says. It has at least one of the first three, and at most one of the last two.
+/// What the file says.
 pub(crate) struct Choice<'a> {
     pub name: Option<&'a str>,
     pub digest: Option<&'a str>,
@@ -20,6 +20,15 @@ pub(crate) struct Choice<'a> {
 
 impl Choice<'_> {
     pub(crate) fn prepare(self, env: &Env, cluster: &PolicyList, trusted: bool) -> Result<Release> {
+        ensure!(
+            self.path.is_none() || self.digest.is_none(),
+            "`path` and `digest` exclude each other: remove one"
+        );
+        ensure!(
+            self.config.is_none() || self.config_file.is_none(),
+            "`config` and `config-file` exclude each other: remove one"
+        );
+
         let config = match &self.config_file {
             Some(file) => Some(with_unix_lines(&read_config(env, Some(file))?)),
             None => self.config.map(Config::new),
@@ -44,6 +53,10 @@ impl Choice<'_> {
 
     /// A name alone selects the active version, or else the most recent upload.
     fn find_stored(&self, cluster: &PolicyList) -> Result<(String, String)> {
+        let wanted = self
+            .digest
+            .or(self.name)
+            .context("expected a `path`, or the `name` or `digest` of a stored policy")?;
         if self.name == Some("native") && self.digest.is_none() {
             return Ok(("native".to_owned(), Digest::BUILTIN.to_string()));
         }
@@ -55,9 +68,8 @@ impl Choice<'_> {
         };
         let policy = policy.with_context(|| {
             format!(
-                "the cluster has no policy {}: give its `path` instead. `headwater policy pull` saves the \
-                 component of another cluster",
-                self.digest.or(self.name).unwrap_or_default()
+                "the cluster has no policy {wanted}: give its `path` instead. `headwater policy pull` saves the \
+                 component of another cluster"
             )
         })?;
 
