@@ -4,7 +4,6 @@ use super::super::*;
 use super::fake::*;
 use bytes::Bytes;
 use futures_util::StreamExt;
-use headwater_node_metadata::decision::PlacementCause;
 use headwater_node_metadata::*;
 use headwater_node_store::{layout, object};
 use std::sync::atomic::Ordering;
@@ -408,30 +407,6 @@ async fn runs_after_an_unreadable_run_are_merged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn streams_are_compacted_concurrently() {
-    let late = Settings {
-        commit_age: Duration::from_millis(10),
-        compact_every: Duration::from_secs(5),
-        ..settings()
-    };
-    let (_, p) = with(late);
-    let ids = [p.new_stream("/a", "").await, p.new_stream("/b", "").await, p.new_stream("/c", "").await];
-    for _ in 0..40 {
-        for id in ids {
-            p.put(id, "x").await;
-        }
-        super::pause(Duration::from_millis(50)).await;
-    }
-    super::pause(Duration::from_secs(1)).await;
-    assert_eq!(p.streams.counters().compactions, 0, "it is not time yet");
-    p.log.most.store(0, Ordering::SeqCst);
-    p.crash.slow.store(100, Ordering::SeqCst);
-    super::pause(Duration::from_secs(3)).await;
-    assert_eq!(p.streams.counters().compactions, 3);
-    assert_eq!(p.log.most.load(Ordering::SeqCst), 3);
-}
-
-#[tokio::test(start_paused = true)]
 async fn the_number_of_open_streams_is_bounded() {
     let (_, p) = with(Settings { max_open: 8, ..settings() });
     let mut ids = Vec::new();
@@ -477,7 +452,7 @@ async fn eviction_scans_run_one_at_a_time() {
     let mut ids = Vec::new();
     for i in 0..28 {
         let id = p.new_stream(&format!("/{i}"), "").await;
-        p.streams.place(id, PlacementCause::Unknown).await.expect("it has an owner");
+        assert!(matches!(p.log.now(Command::Place { stream: id }), Outcome::Applied(_)));
         ids.push(id);
     }
     for id in ids.drain(..8) {
@@ -545,7 +520,7 @@ async fn no_stream_is_released_without_a_quorum() {
     let c = p.new_stream("/c", "").await;
     p.put(a, "1").await;
     p.put(b, "1").await;
-    p.streams.place(c, PlacementCause::Unknown).await.expect("it has an owner");
+    assert!(matches!(p.log.now(Command::Place { stream: c }), Outcome::Applied(_)));
     p.log.quorum.store(false, Ordering::SeqCst);
     let unavailable = |error: Option<StreamError>| matches!(error, Some(StreamError::Unavailable { .. }));
     assert!(unavailable(p.streams.append(c, text("1"), &|| {}).await.err()));

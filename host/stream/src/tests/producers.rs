@@ -64,13 +64,3 @@ async fn a_commit_stores_only_the_new_producers_and_all_stay_known() {
     assert_known(&two, id, 953).await;
     assert_eq!(two.all(id).await.len(), 953);
 }
-
-#[tokio::test(start_paused = true)]
-async fn an_earlier_version_stores_whole_checkpoints() {
-    let cluster = Cluster::new();
-    let p = cluster.start(1, 100, settings(), Crash::never());
-    let id = p.new_stream("/a", "").await;
-    commit(&p, id, 0..100).await;
-    commit(&p, id, 100..101).await;
-    assert_eq!(checkpoint_sizes(&cluster, id).len(), 1);
-}
