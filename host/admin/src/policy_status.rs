@@ -76,13 +76,8 @@ fn placement(policies: &Policies, view: &View) -> Option<String> {
 }
 
 fn suspension_message(view: &View) -> String {
-    let active = view.active_policy().policy;
-    // The remedy uses the digest, because the previous version may have the same name.
-    let name = policy_name(view, active);
-    let digest = active.to_string();
+    let name = policy_name(view, view.active_policy().policy);
     format!(
-        "`{name}` keeps failing or timing out, so it is suspended and the built-in rule is used between retries; \
-         to roll back: headwater policy rollback {}",
-        &digest[..12]
+        "`{name}` keeps failing or timing out, so it is suspended and the built-in rule is used between retries"
     )
 }

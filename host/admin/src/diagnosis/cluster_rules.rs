@@ -13,6 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
+pub(crate) const STREAMS_REFUSED: &str = "streams_refused";
+
 /// The skew that expiry and retention tolerate without correction.
 const MAX_SKEW_MS: i128 = 2_000;
 const MAX_LISTED_STREAMS: usize = 3;
@@ -20,6 +22,8 @@ const MAX_LISTED_STREAMS: usize = 3;
 const DOUBT_MS: u64 = 24 * 3_600_000;
 /// How long a failed probation is reported.
 const ROLLBACK_MS: u64 = 3_600_000;
+/// How long a crashed node is reported once the cluster no longer depends on it. An autoscaler never removes one.
+const CRASH_HOURS: u64 = 6;
 /// No other command lists these streams.
 const MAX_LISTED_DOUBTS: usize = 100;
 
@@ -27,7 +31,7 @@ const MAX_LISTED_DOUBTS: usize = 100;
 pub(crate) enum Response {
     /// With the monotonic times of the request and the response.
     Report(NodeReport, Range<Duration>),
-    /// The node is starting, or runs a release without reports.
+    /// The node is starting.
     NoReport,
     /// With the cause.
     Unreachable(String),
@@ -94,6 +98,7 @@ impl Evidence<'_> {
 pub(crate) fn problems(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
     let mut problems = Vec::from_iter(quorum_lost(evidence));
     problems.extend(unreachable_nodes(evidence));
+    problems.extend(crashed_nodes(evidence));
     problems.extend(broken_links(evidence));
     problems.extend(quorum_at_risk(evidence));
     problems.extend(zone_majority(evidence));
@@ -211,7 +216,7 @@ fn zone_majority(evidence: &Evidence<'_>) -> Option<ClusterProblem> {
         nodes(&inside)
     );
     let remedy = "the leader moves a vote to a healthy learner in another zone by itself; if this lasts, check \
-                  those nodes, and that all nodes run this release";
+                  those nodes";
     Some(problem(None, warning("voters_in_one_zone", message, remedy)))
 }
 
@@ -234,12 +239,32 @@ fn unreachable_nodes(evidence: &Evidence<'_>) -> impl Iterator<Item = ClusterPro
         };
         let message = format!("node {node}{role} is unreachable from node {here}: {cause}");
         let mut remedy = format!("start node {node} or repair the network");
-        if !has_lost_quorum {
+        // Version 14 cannot remove nodes.
+        if !has_lost_quorum && view.version() >= version::V15 {
             remedy += &format!("; if it is gone for good, run `headwater remove {node}`");
         }
         // Other nodes recover its WAL.
         let is_error = is_voter || has_session;
         Some(problem(Some(node), Finding { is_error, ..error("node_unreachable", message, remedy) }))
+    })
+}
+
+/// Nodes that have crashed lately, and that [`unreachable_nodes`] no longer reports.
+fn crashed_nodes(evidence: &Evidence<'_>) -> impl Iterator<Item = ClusterProblem> {
+    evidence.view.nodes().filter_map(|&Node { id: node, .. }| {
+        let age = Duration::from_millis(evidence.now_ms.saturating_sub(evidence.view.crash_recovered_ms(node)?));
+        if age >= Duration::from_hours(CRASH_HOURS) || evidence.depends_on(node) || evidence.reaches(node) {
+            return None;
+        }
+
+        let message =
+            format!("node {node} stopped responding without a shutdown, and was evicted {} ago", roughly(age));
+        let remedy = format!(
+            "start node {node} or repair the network; if it is gone for good, run `headwater remove {node}`. This \
+             clears after {CRASH_HOURS} hours"
+        );
+        let problem = problem(Some(node), warning("node_unreachable", message, remedy));
+        Some(ClusterProblem { stale: !evidence.is_current, ..problem })
     })
 }
 
@@ -346,8 +371,7 @@ fn from_metadata(evidence: &Evidence<'_>) -> Vec<ClusterProblem> {
         )
     });
 
-    // A new cluster gets its version just before its first node.
-    let unfinalized = (view.version() < version::LATEST && view.nodes().next().is_some()).then(|| {
+    let unfinalized = (version::OLDEST_SERVED..version::LATEST).contains(&view.version()).then(|| {
         let current = view.version();
         let latest = version::LATEST;
         let message = format!("the cluster is at version {current}, but node {} supports {latest}", evidence.here);
@@ -374,12 +398,8 @@ fn refused_streams(view: &View) -> Option<Finding> {
         "the policy {} permits no available node for {list}{reason}",
         policy_label(view, active.policy)
     );
-    let remedy = format!(
-        "if the policy is wrong, run `headwater policy rollback {:.12}`; otherwise start, undrain or label a node. \
-         `headwater rebalance --status` lists the reasons",
-        active.policy.to_string()
-    );
-    Some(error("streams_refused", message, remedy))
+    let remedy = "start, undrain or label a node, or correct the policy. `headwater rebalance --status` lists the reasons";
+    Some(error(STREAMS_REFUSED, message, remedy))
 }
 
 fn rolled_back(&Evidence { view, now_ms, .. }: &Evidence<'_>) -> Option<Finding> {

@@ -5,6 +5,7 @@ use headwater_node_metadata::{Command, Entry, Outcome, StreamEpoch};
 /// Healthy nodes at the latest version, of which the first three vote. Node 1 leads and node 2 responds.
 struct Case {
     cluster: Cluster,
+    now_ms: u64,
     is_current: bool,
     voters: BTreeSet<NodeId>,
     lost: LostVoters,
@@ -25,6 +26,7 @@ impl Case {
         (1..=count).for_each(|node| cluster.register(session(node, 10)));
         Case {
             cluster,
+            now_ms: 0,
             is_current: true,
             voters: (1..=count.min(3)).map(NodeId).collect(),
             lost: LostVoters::default(),
@@ -57,7 +59,7 @@ impl Case {
 
     fn problems(&self) -> Vec<ClusterProblem> {
         problems(&Evidence {
-            now_ms: 0,
+            now_ms: self.now_ms,
             here: NodeId(2),
             view: &self.cluster.state.view(),
             is_current: self.is_current,
@@ -153,6 +155,20 @@ fn an_unreachable_learner_matters_less_once_evicted_and_not_once_removed() {
 }
 
 #[test]
+fn a_crashed_node_is_a_warning_for_six_hours() {
+    let mut case = Case::new(4);
+    case.kill(4);
+    case.cluster.apply(Entry::Silent(session(4, 10)));
+    case.expect(&["warning node_unreachable 4"]);
+
+    case.propose(Command::RecoverSession { session: session(4, 10), streams: Vec::new(), last: true });
+    case.now_ms = 6 * 3_600_000 - 1;
+    case.expect(&["warning node_unreachable 4"]);
+    case.now_ms += 1;
+    case.expect(&[]);
+}
+
+#[test]
 fn a_broken_link_is_one_problem_of_the_node_without_a_leader() {
     let mut case = Case::new(3);
     case.report(1).unreachable.push(NodeId(3));
@@ -238,6 +254,7 @@ fn a_recovery_is_stuck_after_a_while() {
 #[test]
 fn problems_from_unconfirmed_metadata_are_stale() {
     let mut case = Case::at_version_14(3);
+    case.cluster.apply(Entry::Upgrade(version::OLDEST_SERVED));
     case.expect(&["warning upgrade_unfinalized"]);
     case.is_current = false;
     case.expect(&["warning upgrade_unfinalized stale"]);

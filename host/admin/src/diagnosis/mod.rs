@@ -9,6 +9,7 @@
 //! - `notices`: the findings that other parts of the node report
 //! - `survey`: collects the reports of all nodes
 //! - `cluster_rules`: turns the reports and the metadata into problems. Pure
+//! - `rollback`: rehearses a rollback, and advises it if it helps
 //! - `tenant_rules`: the findings for full quotas and failing subscriptions. Pure
 //! - `history`: the node's recent request counters
 //! - `cached`: shares work between callers
@@ -23,6 +24,7 @@ mod link_rule;
 mod node_rules;
 mod notices;
 mod observe;
+mod rollback;
 mod survey;
 mod tenant_rules;
 mod text;

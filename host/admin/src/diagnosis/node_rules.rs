@@ -3,7 +3,7 @@
 use super::durations::{Condition, Durations};
 use super::text::{error, roughly, streams, warning};
 use headwater_node_http::{Limit, Overload};
-use headwater_node_metadata::{Digest, NodeId};
+use headwater_node_metadata::NodeId;
 use headwater_node_peer::Finding;
 use headwater_node_raft::{Behind, ConsistencyStatus, Obstacle};
 use headwater_node_store::StoreCondition;
@@ -15,6 +15,7 @@ use std::time::Duration;
 pub(crate) const NO_LEADER: &str = "no_leader";
 /// The leader reports this finding, but it is not about that node.
 pub(crate) const POLICY_VIOLATED: &str = "policy_violated";
+pub(crate) const POLICY_FAILING: &str = "policy_failing";
 
 const CERTIFICATE_WARNING: Duration = Duration::from_secs(14 * 86_400);
 
@@ -44,7 +45,6 @@ pub(crate) struct Facts {
 /// The state of the active policy.
 pub(crate) struct PolicyFacts {
     pub name: String,
-    pub digest: Digest,
     /// The message of a recent failed call.
     pub failure: Option<String>,
     /// Why the policy is not used.
@@ -250,11 +250,8 @@ fn failing_policy(policy: &PolicyFacts) -> Option<Finding> {
         (None, Some(reason)) if policy.is_broken => reason.clone(),
         _ => return None,
     };
-    let remedy = format!(
-        "see `headwater policy log --failures`, and roll back with `headwater policy rollback {}`",
-        &policy.digest.to_string()[..12]
-    );
-    Some(error("policy_failing", message, remedy))
+    let remedy = "see `headwater policy log --failures`, and deploy a corrected policy or configuration";
+    Some(error(POLICY_FAILING, message, remedy))
 }
 
 /// The finding for a condition that has lasted too long, unless another rule covers it.

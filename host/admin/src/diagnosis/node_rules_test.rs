@@ -20,7 +20,6 @@ fn healthy() -> Facts {
         blocked_transfers: BTreeMap::new(),
         policy: PolicyFacts {
             name: "spread".into(),
-            digest: Digest([0xab; 32]),
             failure: None,
             without_effect: None,
             is_broken: false,
@@ -81,7 +80,7 @@ fn divergence_is_an_error_only_without_a_majority() {
 #[test]
 fn a_policy_fails_by_a_recent_call_or_by_being_broken() {
     let trapped = finding("`spread` is failing: boom", |it| it.policy.failure = Some("boom".into()));
-    let suspended = finding("policy rollback abababababab`", |it| {
+    let suspended = finding("policy log --failures`", |it| {
         (it.policy.without_effect, it.policy.is_broken) = (Some("suspended".into()), true);
         it.durations.insert(Condition::PolicyInactive, Duration::from_secs(60));
     });

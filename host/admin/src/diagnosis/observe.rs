@@ -8,6 +8,7 @@ use super::history::History;
 use super::link_rule;
 use super::node_rules::{self, Facts, PolicyFacts};
 use super::notices::Notices;
+use super::rollback::Advice;
 use super::survey::{Revision, Survey};
 use super::wal_store_rule;
 use crate::policy_status::{policy_name, policy_problem};
@@ -75,6 +76,7 @@ pub struct Diagnosis {
     wal_store_test: Cached<(), ()>,
     wal_store_failures: Arc<Mutex<wal_store_rule::Failures>>,
     pub(crate) quota_scan: Mutex<QuotaScan>,
+    pub(super) rollback: Advice,
     pub(super) survey: Cached<Revision, Arc<Survey>>,
 }
 
@@ -99,6 +101,7 @@ impl Diagnosis {
             wal_store_test: Cached::new(STORE_TEST_INTERVAL),
             wal_store_failures: Arc::default(),
             quota_scan: Mutex::default(),
+            rollback: Advice::default(),
             survey: Cached::new(SURVEY_LIFETIME),
         }
     }
@@ -190,6 +193,7 @@ impl Diagnosis {
                 &self.sources.metadata.view(),
                 &self.wal_store_failures.lock(),
             ));
+            findings.extend(self.blocked_raise());
             findings.extend(self.damage());
             findings.extend(growth::findings(&self.growth()));
             findings.extend(link_problems(&self.sources.metadata).into_iter().map(link_rule::finding));
@@ -236,6 +240,11 @@ impl Diagnosis {
         })
     }
 
+    fn blocked_raise(&self) -> Option<Finding> {
+        let Phase::Raising { cause, remedy } = self.sources.phase.borrow().clone() else { return None };
+        Some(super::text::error("upgrade_blocked", cause, remedy))
+    }
+
     fn damage(&self) -> Option<Finding> {
         damage_rule::finding(&self.sources.metadata.view(), &self.sources.streams.load_full()?.lost_data())
     }
@@ -250,7 +259,7 @@ impl Diagnosis {
             is_refusing: frontend.overload().writes,
             metadata_bytes: metadata.snapshot_bytes(),
             disk: metadata.disk_space(),
-            erasure: erasures.age(&view, env.now_ms()).filter(|_| metadata.status().is_leader),
+            erasure: if metadata.status().is_leader { Some(erasures.age(&view, env.now_ms())) } else { None },
             erasure_deadline: view.erasure_deadline(),
             collection: collection.current(now),
             archive_snapshots: metadata.archive_snapshot_outage().current(now),
@@ -289,7 +298,6 @@ impl Diagnosis {
         PolicyFacts {
             violations: violations.map_or(0, |(_, found)| found.count),
             name: policy_name(view, active.policy),
-            digest: active.policy,
             failure: failure.map(|it| it.message.clone()),
             without_effect: policy_problem(policies, view),
             is_broken: active.is_suspended()

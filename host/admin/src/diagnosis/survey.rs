@@ -51,7 +51,7 @@ pub(crate) fn is_stale(state: &AdminState) -> bool {
     !state.metadata.status().quorum || state.metadata.no_quorum().is_some()
 }
 
-/// Returns a recent survey. A new one takes at most the timeout of an RPC.
+/// Returns a recent survey. A new one takes at most the timeout of an RPC, and more if the policy is at fault.
 pub(crate) async fn survey(state: &Arc<AdminState>) -> Arc<Survey> {
     let revision = Revision::of(&state.metadata.view());
     state.diagnosis.survey.get(&state.env, revision, Box::pin(collect(state.clone()))).await
@@ -91,6 +91,10 @@ async fn collect(state: Arc<AdminState>) -> Arc<Survey> {
         responses: &responses,
         requires_tokens: &requires_tokens,
     });
+
+    if is_current {
+        state.diagnosis.rollback.add_to(&mut problems, &state, &view).await;
+    }
 
     if view.quotas().next().is_some() || view.subscription_count() > 0 {
         let nearest = crate::quota_scan::nearest(&state).await.prefixes;
