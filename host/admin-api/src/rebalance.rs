@@ -12,12 +12,18 @@ pub struct RebalanceRequest {
     #[serde(default)]
     #[schema(default = false)]
     pub dry_run: bool,
+    /// The `id` of a dry run's plan. Run exactly that plan, or respond with 409 if it is out of date.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub plan: Option<String>,
 }
 
 /// The transfers of a rebalance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = Moves)]
 pub struct RebalancePlan {
+    /// Identifies the transfers, and the policy and the nodes for which they were planned.
+    #[serde(default)]
+    pub id: String,
     /// Total number of transfers.
     pub planned: u64,
     /// The first 1,000 transfers.

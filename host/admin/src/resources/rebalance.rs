@@ -1,11 +1,12 @@
 //! Starts a rebalance and reports its progress.
 
-use crate::body::Json;
+use crate::body::{Json, RawBody};
+use crate::dry_run::plan_id;
 use crate::extract::LocalNode;
 use crate::metadata::latest_view;
 use crate::openapi::Conflict;
 use crate::policy_status::placement_problem;
-use crate::{Problem, deadline};
+use crate::{AdminState, Problem, deadline};
 use headwater_node_admin_api::rebalance::{
     PlannedTransfer, RebalancePlan, RebalanceProgress, RebalanceRequest,
 };
@@ -30,37 +31,57 @@ const MAX_LISTED_TRANSFERS: usize = 1_000;
 )]
 pub(crate) async fn start(
     LocalNode(state): LocalNode,
-    Json(RebalanceRequest { dry_run }): Json<RebalanceRequest>,
+    Json(RebalanceRequest { dry_run, plan: wanted }): Json<RebalanceRequest>,
 ) -> Result<(StatusCode, Json<RebalancePlan>), Problem> {
-    if let Some(reason) = placement_problem(&state, &*latest_view(&state).await) {
+    let view = latest_view(&state).await;
+    if let Some(reason) = placement_problem(&state, &view) {
         return Err(Problem::conflict(format!("cannot rebalance: {reason}")));
     }
 
-    let (_guard, has_time) = deadline::start(&state.env);
-    let purpose = if dry_run { Purpose::DryRun } else { Purpose::Live };
-    let Plan { steps, blocked, .. } =
-        rebalance::plan(&state.controller, purpose, has_time).await.map_err(|error| match error {
-            PlanError::BrokeOff => Problem::internal(error.to_string()),
-            PlanError::TooSlow => Problem::conflict(error.to_string()),
-        })?;
+    let shown = wanted.as_deref().and_then(|id| state.last_dry_run.take(id, &view));
+    let plan = match shown {
+        Some(plan) => plan,
+        None => make_plan(&state, dry_run).await?,
+    };
+    let id = plan_id(&view, &plan);
+    if wanted.is_some_and(|wanted| wanted != id) {
+        return Err(Problem::conflict(
+            "the plan has changed since that dry run, so nothing was moved: review a new dry run, and try again",
+        ));
+    }
 
-    let plan = RebalancePlan {
-        planned: steps.len() as u64,
-        blocked: blocked.len() as u64,
-        moves: steps.iter().take(MAX_LISTED_TRANSFERS).map(describe_transfer).collect(),
+    let response = RebalancePlan {
+        id,
+        planned: plan.steps.len() as u64,
+        blocked: plan.blocked.len() as u64,
+        moves: plan.steps.iter().take(MAX_LISTED_TRANSFERS).map(describe_transfer).collect(),
         dry_run,
     };
     if dry_run {
-        return Ok((StatusCode::OK, Json(plan)));
+        state.last_dry_run.keep(&state.env, response.id.clone(), plan);
+        return Ok((StatusCode::OK, Json(response)));
     }
 
     crate::quorum::require(&state)?;
-    if !rebalance::start(&state.controller, steps) {
+    if !rebalance::start(&state.controller, plan.steps) {
         return Err(Problem::conflict(
             "a rebalance is already running on this node: GET /admin/rebalance shows its progress",
         ));
     }
-    Ok((StatusCode::ACCEPTED, Json(plan)))
+    Ok((StatusCode::ACCEPTED, Json(response)))
+}
+
+async fn make_plan(state: &AdminState, dry_run: bool) -> Result<Plan, Problem> {
+    let (_guard, has_time) = deadline::start(&state.env);
+    let purpose = if dry_run { Purpose::DryRun } else { Purpose::Live };
+    rebalance::plan(&state.controller, purpose, has_time).await.map_err(|error| match error {
+        PlanError::BrokeOff => Problem::internal(error.to_string()),
+        PlanError::TooSlow => Problem::conflict(error.to_string()),
+    })
+}
+
+pub(crate) fn is_dry_run(body: &RawBody) -> bool {
+    body.json().is_ok_and(|RebalanceRequest { dry_run, .. }| dry_run)
 }
 
 pub(crate) fn describe_transfer(Step { transfer, reason, .. }: &Step) -> PlannedTransfer {

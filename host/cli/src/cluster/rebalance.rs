@@ -15,7 +15,7 @@ const PATH: &str = "/admin/rebalance";
 
 /// Prints the plan and, unless this is a dry run, waits for its transfers.
 pub(crate) async fn run(client: &AdminClient, env: &Env, dry_run: bool, as_json: bool) -> anyhow::Result<()> {
-    let body = client.submit(PATH, &RebalanceRequest { dry_run }).await?;
+    let body = client.submit(PATH, &RebalanceRequest { dry_run, plan: None }).await?;
     if dry_run && as_json {
         print_json(&body);
         return Ok(());
