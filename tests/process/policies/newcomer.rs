@@ -60,7 +60,10 @@ fn the_policy_of_the_readme_is_tested_and_swapped_in() {
         let step_1 = "headwater create /hello && headwater append /hello 'first line'";
         let printed =
             run_script(&cluster, &["set -ex", step_1, create, &files, test, swap].join("\n")).await?;
-        ensure!(printed.contains("/paid/a: node 2 -> 3") && printed.contains("1 of 1 moved"), "{printed}");
+        ensure!(
+            printed.contains("/paid/a: node 2 -> 3") && printed.contains("1 stream will move"),
+            "{printed}"
+        );
         let sources = std::fs::read_dir(cluster.dir().join("newcomer/tiers/src"))?;
         ensure!(sources.count() == 1, "the crate has a source file besides lib.rs");
         ensure!(printed.contains("basic.toml: 3 of 3 cases"), "{printed}");

@@ -4,9 +4,9 @@ mod toolchains;
 mod versions;
 
 use super::node_changes::REQUIRE;
-use crate::harness::Cluster;
 use crate::harness::operator::Output;
 use crate::harness::operator::{expect_on, placed_stream, start};
+use crate::harness::{Cluster, until};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::prebuilt;
@@ -214,9 +214,10 @@ fn the_plan_has_the_changed_lines_the_moves_and_the_forbidden_nodes() {
         ] {
             ensure!(printed.stderr.contains(expected), "no {expected:?} in {}", printed.stderr);
         }
+        until(|| cluster.owner(1, "/de/a") == Some(2)).await;
         let again = deploy_json(cluster, "builtin:rules", 0).await?;
         ensure!(
-            again["plan"]["config_diff"] == json!([]) && again["plan"]["preview"]["forbidden"] == 1,
+            again["plan"]["config_diff"] == json!([]) && again["plan"]["preview"]["forbidden"] == 0,
             "{again}"
         );
 

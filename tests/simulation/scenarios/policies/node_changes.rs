@@ -91,7 +91,7 @@ fn a_label_counts_the_open_streams_that_it_forbids() {
     scenario(async |cluster| {
         start_labelled(cluster, ["land=fr", "land=de", "land=fr"]).await?;
         placed_stream(cluster, 1, "/de/b").await?;
-        let no_node = ["would leave 2 open streams", "label a node that the policy permits"];
+        let no_node = ["2 streams will stay on a forbidden node, because no other is permitted"];
         expect_on(cluster, 1, "label 2 land=fr --dry-run", 0, &no_node).await?;
 
         expect_on(cluster, 1, "label 3 land=de", 0, &[]).await?;
@@ -105,11 +105,14 @@ fn a_label_counts_the_open_streams_that_it_forbids() {
         expect_forbidden("2 disk=ssd", 0).await?;
         expect_forbidden("3 land=fr", 0).await?;
 
-        let warning = [
-            "warning: the new labels of node 2 will leave 2 open streams",
-            "run `headwater rebalance` to move",
-        ];
-        expect_on(cluster, 1, "label 2 land=fr", 0, &warning).await?;
+        expect_on(
+            cluster,
+            1,
+            "label 2 land=fr",
+            0,
+            &["2 streams will move off nodes that the change forbids"],
+        )
+        .await?;
         // They are forbidden already, so another label is not the cause.
         expect_forbidden("2 disk=ssd", 0).await
     });

@@ -203,3 +203,24 @@ fn each_request_is_rehearsed_in_each_state_of_its_stream() {
         }
     });
 }
+
+#[test]
+fn a_rehearsal_fails_if_only_some_requests_of_a_client_have_a_required_header() {
+    run(async {
+        let cluster = with_probe(179).await;
+        activate(&cluster, json!({ "config": "header x-key" })).await;
+        let client = cluster.client();
+        for number in 0..10 {
+            let request = client.get(url(1, "/a"));
+            let request = if number % 2 == 0 { request.header("x-key", "1") } else { request };
+            request.send().await.unwrap();
+        }
+
+        for config in ["require-header x-key", "reject-header x-key"] {
+            let rehearsal = post(&cluster, "probe/rehearse", json!({ "config": config }), 200).await;
+            assert_eq!(rehearsal["regressions"][0]["kind"], "rejected", "{rehearsal}");
+            let requests = &rehearsal["difference"]["requests"];
+            assert_eq!([&requests["newly_rejected"], &requests["unchanged"]], [1, 1], "{rehearsal}");
+        }
+    });
+}
