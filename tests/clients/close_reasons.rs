@@ -181,32 +181,3 @@ fn listings_show_the_state_in_either_order() {
         Ok(())
     });
 }
-
-#[test]
-fn an_unfinalized_cluster_refuses_until_it_is_finalized() {
-    run(async {
-        let current = headwater_harness::cluster!().nodes(1).start().await?;
-        let old = headwater_harness::cluster!().nodes(1).env("HEADWATER_FAULTS", "raft.bootstrap.v14=error");
-        let old = old.start().await?;
-        let (source, node) = (current.node(1), old.node(1));
-        headwater(node, "create /open", 0).await?;
-        for line in ["create /limited --close-after 1h", "renew /open", "close /open --reason failed"] {
-            reports(node, line, 1, "finalize").await?;
-        }
-        let refused = node.try_command(&["defaults", "set", "/", "--close-after", "1h"]).await?;
-        let printed = String::from_utf8_lossy(&refused.stderr);
-        ensure!(refused.status.code() == Some(1) && printed.contains("version 20"), "{printed}");
-
-        headwater(source, "create /reply", 0).await?;
-        headwater(source, "append /reply text --close --reason failed", 0).await?;
-        let copy = format!("copy {} {}", source.url("/reply"), node.url("/reply"));
-        reports(node, &copy, 1, "finalize the destination's upgrade and repeat the command").await?;
-        ensure!(head(node, "/reply").await?["closed"].is_null(), "the copy lost its reason");
-
-        node.command(&["upgrade", "finalize"]).await?;
-        headwater(node, &copy, 0).await?;
-        assert_eq!(head(node, "/reply").await?["close_reason"], "failed");
-        assert_eq!(headwater(node, "read /reply", 0).await?.stdout, "text");
-        Ok(())
-    });
-}

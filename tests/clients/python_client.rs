@@ -91,7 +91,7 @@ fn the_blocking_client() -> Result<()> {
 }
 
 #[test]
-fn falls_back_on_the_reference_server_and_before_an_upgrade() -> Result<()> {
+fn falls_back_on_the_reference_server() -> Result<()> {
     pytest("test_fallback.py")
 }
 

@@ -7,6 +7,7 @@ use crate::storage::VOLATILE;
 use crate::transcript::Replay;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::{Client, eventually, files_below};
+use headwater_node_metadata::version::OLDEST_SERVED;
 use std::fs;
 
 test_releases!(
@@ -26,7 +27,7 @@ const INTERRUPTED: &str = "wal-restoring";
 
 async fn replay(sandbox: &Sandbox, server: &Server) -> Result<()> {
     let version = server.parts.metadata.view().version();
-    assert_eq!(version, sandbox.release.cluster_version, "a start must not finalize the upgrade");
+    assert_eq!(version, OLDEST_SERVED, "a start must not finalize a later version");
     Replay { sandbox, server: Some(server), volatile: VOLATILE }.run(KILLED).await
 }
 

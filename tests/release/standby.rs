@@ -9,6 +9,7 @@ use crate::transcript::Replay;
 use anyhow::{Result, ensure};
 use headwater_harness::tools::release_binary;
 use headwater_harness::{Client, eventually, ports, run};
+use headwater_node_server::Settings;
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
@@ -27,8 +28,13 @@ pub const FIXTURE: &str = "wal-standby";
 /// Longer than a standby waits for an answer.
 const STANDBY_PATIENCE: Duration = Duration::from_secs(40);
 
+/// The container before the killed one may still be a member, which delays the step to version 22 by this time.
+fn drop_predecessor_soon(config: &mut Settings) {
+    config.cluster.evict_after = Duration::from_secs(5);
+}
+
 async fn serve_and_replay(sandbox: &Sandbox) -> Result<()> {
-    let server = sandbox.serve(1, |_| ()).await?;
+    let server = sandbox.serve(1, drop_predecessor_soon).await?;
     Replay { sandbox, server: Some(&server), volatile: VOLATILE }.run(FIXTURE).await
 }
 
@@ -56,7 +62,7 @@ async fn answers_the_probe_of_a_released_standby(release: Release) -> Result<()>
     let recorded = read_answer()?;
     let withheld = sandbox.root().join("probe");
     fs::rename(directory.join("probe"), &withheld)?;
-    let _server = sandbox.serve(1, |_| ()).await?;
+    let _server = sandbox.serve(1, drop_predecessor_soon).await?;
     let declared = read_answer()?;
 
     fs::rename(&withheld, directory.join("probe"))?;

@@ -6,7 +6,6 @@ use crate::sandbox::{ROOT, Sandbox, Server};
 use anyhow::{Context, Result, ensure};
 use headwater_harness::{Client, eventually};
 use headwater_node_metadata::View;
-use headwater_node_metadata::version::V17;
 use headwater_node_protocol::offset;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -96,10 +95,10 @@ impl NewOffsets {
 
         // A restore also skips stream ids, and a claim lists the tails of other streams.
         let was_restored = !continued.is_empty();
-        let ids_differ = was_restored || view.version() >= V17;
         continued.contains(name)
             || (was_restored && name.ends_with("/claim"))
-            || (ids_differ && (!self.has_recorded_streams || created.contains(path)))
+            || !self.has_recorded_streams
+            || created.contains(path)
     }
 
     /// Whether the replay has created the stream of this step.

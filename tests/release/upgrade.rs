@@ -7,7 +7,7 @@ use crate::storage::VOLATILE;
 use crate::transcript::Replay;
 use anyhow::Result;
 use headwater_harness::{Admin, Client};
-use headwater_node_metadata::version::{LATEST, V14, V15};
+use headwater_node_metadata::version::{LATEST, OLDEST_SERVED, V14};
 use headwater_node_server::config::WalForm;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -25,17 +25,12 @@ fn admin(server: &Server) -> Admin {
 }
 
 async fn finalize(sandbox: &Sandbox, server: &Server) -> Result<()> {
-    let (admin, version) = (admin(server), sandbox.release.cluster_version);
+    let (admin, version) = (admin(server), sandbox.release.cluster_version.max(OLDEST_SERVED));
     let run = async |args: &[&str]| sandbox.cli(&[args, &["--admin", admin.base()]].concat()).await;
     let status: Value = run(&["upgrade", "status", "--json"]).await?.parse()?;
     let node = json!({ "id": 1, "min_version": V14, "max_version": LATEST, "error": null });
     assert_eq!(status, json!({ "cluster_version": version, "latest_version": LATEST, "nodes": [node] }));
     assert_eq!(run(&["cluster"]).await?.contains(REMINDER), version < LATEST);
-    assert_eq!(
-        sandbox.root().join("store/meta").exists(),
-        version >= V15,
-        "the archive begins at version 15"
-    );
 
     // Only an upgrade adds an entry.
     let before = if version < LATEST { server.parts.metadata.view().index() } else { 0 };

@@ -55,6 +55,7 @@ fn why_not_serving(state: &AdminState, phase: &Phase) -> String {
             format!("{behind}; {}", Behind::LAST_RESORT)
         }
         (Phase::Registering, Some(behind)) => behind.to_string(),
+        (Phase::Raising { .. }, _) => phase.to_string(),
         _ => match obstacle(&state.metadata) {
             Some(obstacle) => format!("the node cannot register yet: {obstacle}; {}", Obstacle::REMEDY),
             None if *phase == Phase::Registering && !state.policies.can_route(&state.metadata.view()) => {

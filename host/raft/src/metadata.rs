@@ -419,7 +419,22 @@ impl Metadata {
     /// Raises the cluster version to this build's newest, and returns it once the local view has it.
     /// Idempotent. Does not wait for the archive.
     pub fn finalize_upgrade(&self) -> BoxFuture<'_, Result<u32, FinalizeError>> {
-        Box::pin(upgrade::finalize::run(&self.core))
+        self.raise_version(self.core.transport.format().max())
+    }
+
+    /// Like [`Metadata::finalize_upgrade`], but stops at `version`.
+    pub fn raise_version(&self, version: u32) -> BoxFuture<'_, Result<u32, FinalizeError>> {
+        Box::pin(upgrade::finalize::run(&self.core, version))
+    }
+
+    /// If this member leads, lets another voter lead whose process has not left.
+    pub async fn transfer_leadership(&self) {
+        membership::transfer_leadership(&self.core).await;
+    }
+
+    /// Whether this process has a session that is not known to have ended.
+    pub fn has_session(&self) -> bool {
+        self.proposer.session().borrow().is_some() && self.session_end().borrow().is_none()
     }
 
     /// The newest peer protocol of this process, to register with.

@@ -220,7 +220,7 @@ impl Restore {
         if self.previous.is_some() && (self.wals.is_older_copy() || !loss.causes.is_empty()) {
             loss.streams.extend(self.wals.branch(&self.store, &mut state, progress).await?);
         } else if self.previous.is_some() {
-            state.renew_offsets(self.env.entropy.u64() as u32, &self.wals.ends)?;
+            state.renew_offsets(self.env.entropy.u64() as u32);
         }
         let _lock = write_generation(&self.store, next, state, dir, progress).await?;
         match self.store.claim_generation(next).await {

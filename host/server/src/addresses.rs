@@ -4,7 +4,6 @@ use crate::config::ConfigError;
 use headwater_node_admin_api::values::advertised;
 use headwater_node_env::Env;
 use headwater_node_metadata::addresses::{MAX_ADDRESS, MAX_ADDRESS_NAME, MAX_ADDRESSES};
-use headwater_node_metadata::version::V15;
 use headwater_node_metadata::{Command, Outcome};
 use headwater_node_raft::Metadata;
 use ipnet::IpNet;
@@ -59,14 +58,10 @@ pub(crate) fn network(text: &str) -> Result<IpNet, String> {
     Ok(network)
 }
 
-/// Publishes a session's addresses once the cluster version allows it.
+/// Publishes a session's addresses.
 pub(crate) async fn advertise(env: Env, metadata: Metadata, addresses: BTreeMap<String, String>) {
     if addresses.is_empty() {
         return;
-    }
-    if metadata.view().version() < V15 {
-        tracing::warn!("--advertise-named takes effect when the upgrade is finalized");
-        metadata.wait_for(|view| view.version() >= V15).await;
     }
     loop {
         match metadata.propose(Command::Advertise { addresses: addresses.clone() }).await {

@@ -7,7 +7,6 @@ use crate::{Components, NodeError};
 use headwater_node_archive::{Archive, ArchiveError, Archiver, WalPlace, log_recent};
 use headwater_node_env::{BoxFuture, Env};
 use headwater_node_metadata::LogPoint;
-use headwater_node_metadata::version::V15;
 use headwater_node_raft::{ClusterId, Metadata, StartError};
 use headwater_node_restore::auto;
 use headwater_node_store::{Store, Wal};
@@ -61,17 +60,10 @@ pub(crate) async fn clean_up(parts: Arc<Components>) {
 pub(crate) fn deleter(metadata: &Metadata, archive: &Archive) -> Deleter {
     let store = archive.store().clone();
     let archive = archive.clone();
-    let log = metadata.clone();
 
     Deleter::new(Arc::new(metadata.clone()), store, move |index| {
         let archive = archive.clone();
-        let has_archive = log.view().version() >= V15;
-        Box::pin(async move {
-            if has_archive {
-                archive.confirm(index).await?;
-            }
-            Ok(())
-        })
+        Box::pin(async move { Ok(archive.confirm(index).await?) })
     })
 }
 

@@ -4,7 +4,7 @@ use crate::peer_service::LocalService;
 use crate::session::Registration;
 use crate::settings::Settings;
 use arc_swap::ArcSwapOption;
-use headwater_node_admin::{AdminState, Diagnosis, DiagnosisSources, Notices};
+use headwater_node_admin::{AdminState, Diagnosis, DiagnosisSources, Notices, SessionDemand};
 use headwater_node_admin_api::Phase;
 use headwater_node_control::{CollectionOutages, Controller, Erasures, Movement, Rebalance};
 use headwater_node_env::Env;
@@ -39,6 +39,8 @@ pub struct Components {
     pub deleter: Deleter,
     /// The node's lifecycle phase.
     pub phase: watch::Sender<Phase>,
+    /// Whether an admin request needs a session.
+    pub session_demand: SessionDemand,
     /// The streams of the current session. `None` between sessions.
     pub streams: Arc<ArcSwapOption<Streams>>,
     /// Progress and counters of transfers.
@@ -119,6 +121,7 @@ impl Components {
             stores: self.stores.clone(),
             store_url: self.settings.storage.store.clone(),
             phase: self.phase.subscribe(),
+            session_demand: self.session_demand.clone(),
             streams: self.streams.clone(),
             peers: self.peer_client(),
             controller: self.controller(),
@@ -126,6 +129,7 @@ impl Components {
             subscriptions: self.subscriptions.clone(),
             certificates: self.certificates.clone(),
             diagnosis,
+            last_dry_run: Default::default(),
         }
     }
 
@@ -151,7 +155,10 @@ impl Components {
 
     /// Waits until this process has registered, which it does only after it has verified the store.
     pub async fn registered(&self) {
-        self.metadata.wait_for(|view| self.own_session(view).is_some()).await;
+        let has_registered = |view: &View| {
+            self.own_session(view).is_some() || view.all_retired().any(|ended| ended.nonce == self.nonce)
+        };
+        self.metadata.wait_for(has_registered).await;
     }
 
     /// Warns about flags that the replicated node settings override.
@@ -163,7 +170,7 @@ impl Components {
             tracing::warn!(
                 flag = self.settings.node.slots,
                 cluster = node.slots,
-                "ignoring --slots: it applies only at first registration; use `headwater slots`"
+                "ignoring --slots: it applies only when it has changed, from cluster version 23; use `headwater slots`"
             );
         }
     }

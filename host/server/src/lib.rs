@@ -21,6 +21,7 @@ mod peer_service;
 pub mod policy_source;
 mod policy_sync;
 mod process;
+mod raise;
 mod removal;
 mod retries;
 pub mod secret;

@@ -5,9 +5,10 @@
 
 use super::addresses::advertise;
 use super::session::register;
-use super::{Components, NodeError, Phase, archive, labels, policy_sync, store_check, wal_store};
+use super::{Components, NodeError, Phase, archive, labels, policy_sync, raise, store_check, wal_store};
 use crate::audit::Audit;
 use crate::initial_policy::InitialPolicy;
+use crate::raise::Waited;
 use crate::retries::Retries;
 use crate::start::policy::UnloadedPolicy;
 use crate::start::standby::{self, Responder};
@@ -100,6 +101,8 @@ enum SessionStart {
     Registered(Session),
     /// It has ended before it could serve.
     Ended(Session),
+    /// The node has ended it to wait for the cluster version, and needs another now.
+    GivenUp(Session),
     /// The node was asked to shut down.
     Stopped,
 }
@@ -144,9 +147,14 @@ pub(crate) async fn serve(
 
     loop {
         parts.phase.send_replace(Phase::Registering);
-        let (session, may_serve) = match start_session(parts, started, epoch, continues, stop.as_mut())
-            .await?
-        {
+        let start =
+            start_session(parts, started, &mut initial_policy, epoch, continues, stop.as_mut()).await?;
+        let (session, may_serve) = match start {
+            SessionStart::GivenUp(session) => {
+                continues = Some(session.epoch);
+                epoch = next_epoch(parts, session);
+                continue;
+            }
             SessionStart::Stopped => return Ok(Exit::Done),
             SessionStart::Ended(session) => (session, false),
             SessionStart::Registered(session) => tokio::select! {
@@ -338,10 +346,11 @@ fn exit_code(parts: &Components, end: End, session: Session) -> Result<Option<Ex
     Ok(None)
 }
 
-/// Repairs the local state if needed, verifies the stores and registers.
+/// Repairs the local state if needed, verifies the stores, registers, and waits for a version that is served.
 async fn start_session(
     parts: &Components,
     started: &Started,
+    initial_policy: &mut InitialPolicy,
     epoch: Epoch,
     continues: Option<Epoch>,
     stop: Pin<&mut impl Future<Output = ()>>,
@@ -355,6 +364,7 @@ async fn start_session(
             wait_for_store(parts).await;
         }
         let unloaded = catch_up(parts).await;
+        initial_policy.adopt_older_cluster(&parts.metadata.view());
         let mut unpaired = Vec::new();
         if continues.is_none() {
             Box::pin(wait_for_peers(&parts.metadata)).await;
@@ -367,6 +377,7 @@ async fn start_session(
         if continues.is_none() {
             Box::pin(store_check::pairing::record(parts, &unpaired)).await;
             Box::pin(check_predecessor(parts, started, epoch, unloaded)).await?;
+            Box::pin(raise::before_registering(parts)).await;
         }
 
         let store = parts.stores.wal();
@@ -377,6 +388,11 @@ async fn start_session(
         parts.frontend.process_routes().started.set();
         headwater_node_env::fail_point!("start.registered");
 
+        match Box::pin(raise::wait(parts, session)).await {
+            Waited::Raised => {}
+            Waited::SessionEnded => return Ok(SessionStart::Ended(session)),
+            Waited::NeedsSession => return Ok(SessionStart::GivenUp(session)),
+        }
         if !wal_store::record(parts, session).await? {
             return Ok(SessionStart::Ended(session));
         }
@@ -418,6 +434,7 @@ async fn check_predecessor(
 
     // A restart can resume a takeover.
     if parts.settings.mode().restores_itself() && !parts.metadata.is_sole_voter() {
+        raise::check_predecessor(parts)?;
         wal_store::check_predecessor(parts).await?;
         space::check_reserve(&parts.env, &parts.settings.node.data).await?;
     }

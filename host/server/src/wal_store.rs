@@ -33,7 +33,6 @@ pub(crate) async fn record(parts: &Components, session: Session) -> Result<bool,
     let Some((location, _)) = parts.stores.separate() else { return Ok(true) };
     let metadata = parts.metadata.under(session);
     let recorded = async {
-        store_check::wal_store::check_version(&metadata.view())?;
         match settle(&metadata, &parts.env, Command::UseWalStore(location.clone())).await {
             Ok(Outcome::Applied(_) | Outcome::Redundant(_)) => {}
             outcome => {

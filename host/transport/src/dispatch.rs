@@ -55,7 +55,6 @@ impl Handlers {
         }
         match &*self.of(service).load() {
             Some(handler) => handler(sender, request),
-            // Not 404 or 501, from which callers conclude that this node runs an earlier release.
             None => rejected(StatusCode::SERVICE_UNAVAILABLE, "this node is starting"),
         }
     }

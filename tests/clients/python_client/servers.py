@@ -69,13 +69,6 @@ def dev_cluster(binary: Path, parent: Path, *flags: str) -> Iterator[Cluster]:
 
 
 @contextmanager
-def unfinalized_node(binary: Path, parent: Path) -> Iterator[str]:
-    environment = ENVIRONMENT | {"HEADWATER_FAULTS": "raft.bootstrap.v14=error"}
-    with running([str(binary), *DEV, "--nodes=1"], parent, environment) as child:
-        yield json.loads(first_line(child, "{"))["nodes"][0]["url"]
-
-
-@contextmanager
 def reference_server() -> Iterator[str]:
     with running(["node", "--input-type=module", "-e", REFERENCE_SERVER], ROOT / "tests", dict(os.environ)) as child:
         yield first_line(child, "http://")

@@ -1,29 +1,21 @@
-"""The client on servers that lack our extensions, or refuse them until an upgrade is finalized."""
+"""The client on servers that lack our extensions."""
 
 import asyncio
 from collections.abc import Iterator
-from pathlib import Path
 
-import httpx
 import pytest
 from headwater_client import AsyncHeadwater
 
-from faults import PATIENCE, Model, Network, fails_with, first_message, plain, source, stored, until
-from servers import reference_server, unfinalized_node
+from faults import Model, Network, fails_with, first_message, plain, source, stored, until
+from servers import reference_server
 
 pytestmark = pytest.mark.anyio
 
 
-@pytest.fixture(scope="module", params=["reference", "unfinalized"])
-def url(request: pytest.FixtureRequest, binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    if request.param == "reference":
-        with reference_server() as url:
-            yield url
-    else:
-        with unfinalized_node(binary, tmp_path_factory.mktemp("unfinalized")) as url:
-            refusal = httpx.put(f"{url}/a", headers={"Headwater-Close-After": "1"}, timeout=PATIENCE)
-            assert refusal.json()["code"] == "not-finalized"
-            yield url
+@pytest.fixture(scope="module")
+def url() -> Iterator[str]:
+    with reference_server() as url:
+        yield url
 
 
 async def test_lost_responses_store_nothing_twice(watched: AsyncHeadwater, network: Network, name: str) -> None:

@@ -15,6 +15,7 @@ mod fleet;
 pub mod issuer;
 mod node_fault;
 mod nodes;
+mod old_versions;
 pub mod operator;
 mod reader;
 mod remote_store;

@@ -9,7 +9,7 @@ use headwater_node_raft::*;
 use std::time::Duration;
 use tokio::time::sleep;
 
-const OLD_BUILD: &str = "raft.build.v14";
+const OLD_BUILD: &str = "raft.build.v22";
 const OLD_CLUSTER: &str = "raft.bootstrap.v14";
 const CHECKED: &str = "raft.upgrade.checked";
 
@@ -62,7 +62,7 @@ fn bootstrap_version_survives_a_crash_before_the_first_registration() {
         let new = start_bare(world, "n1", &setup).await.unwrap().0;
         let old = with_fault(OLD_BUILD, start_bare(world, "n2", &setup)).await.unwrap().0;
         until(|| new.status().applied > 0 && old.status().applied > 0).await;
-        for (name, version) in [("n1", LATEST), ("n2", 14)] {
+        for (name, version) in [("n1", LATEST), ("n2", 22)] {
             world.crash(name);
             assert_eq!(start(world, name, &setup).await.metadata.view().version(), version);
         }
@@ -102,7 +102,7 @@ fn finalize_queries_the_running_processes() {
         assert!(reasons.starts_with("node 3 supports only"), "{reasons}");
         let status = two.metadata.upgrade_status().await;
         let newest: Vec<_> = status.nodes.into_iter().map(|node| node.supported.unwrap().max).collect();
-        assert_eq!((status.version, newest), (14, vec![LATEST, LATEST, 14]));
+        assert_eq!((status.version, newest), (22, vec![LATEST, LATEST, 22]));
 
         let three = restart("n3").await;
         let results = tokio::join!(one.metadata.finalize_upgrade(), three.metadata.finalize_upgrade());

@@ -7,7 +7,7 @@ use crate::openapi::{BadRequest, Conflict, NodeParam, NotFound};
 use crate::{AdminState, Problem};
 use headwater_node_admin_api::removal::{Admission, AdmissionState, RemoveQuery};
 use headwater_node_metadata::version::V15;
-use headwater_node_metadata::{Command, NodeId, Rejection, View};
+use headwater_node_metadata::{Command, NodeId, View};
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(15);
 /// Remove a node
 ///
 /// Starts a drain if the node has streams: repeat the request until the state is `removed`. The node then has
-/// no vote, its process exits, and its id is rejected until it is readmitted. Requires cluster version 15.
+/// no vote, its process exits, and its id is rejected until it is readmitted.
 #[utoipa::path(
     post,
     path = "/admin/nodes/{node}/remove",
@@ -36,12 +36,14 @@ pub(crate) async fn remove(
 ) -> Result<Json<Admission>, Problem> {
     let view = view_with_node(&state, id).await?;
     if view.version() < V15 {
-        return Err(refusal(id, Rejection::NeedsVersion(V15)));
+        let why = "cluster version 14 cannot remove nodes; start it, with an empty data directory if its own is lost";
+        return Err(refusal(id, why));
     }
     if view.is_removed(id) {
         wait_for_archive(&state).await?;
     } else {
         state.metadata.check_removal(id).await.map_err(|why| refusal(id, why))?;
+        let _demand = state.session_demand.wait_for_session(&state).await;
         if !query.force && !drain(&state, &view, id).await? {
             return Ok(Json(Admission { id: id.0, state: AdmissionState::Draining }));
         }
@@ -58,7 +60,7 @@ pub(crate) async fn remove(
 
 /// Let a removed node join again
 ///
-/// Has no effect on a node that is not removed. Requires cluster version 15.
+/// Has no effect on a node that is not removed.
 #[utoipa::path(
     post,
     path = "/admin/nodes/{node}/readmit",
@@ -74,6 +76,7 @@ pub(crate) async fn readmit(
     TargetNode(id): TargetNode,
 ) -> Result<Json<Admission>, Problem> {
     view_with_node(&state, id).await?;
+    let _demand = state.session_demand.wait_for_session(&state).await;
     propose(&state, Command::ReadmitNode { node: id }).await?;
     Ok(Json(Admission { id: id.0, state: AdmissionState::Admitted }))
 }

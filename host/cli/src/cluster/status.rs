@@ -79,9 +79,7 @@ pub(crate) async fn cluster(client: &AdminClient, as_json: bool) -> anyhow::Resu
         out!("          {reason}");
     }
 
-    if cluster.cluster_version >= Some(headwater_node_metadata::version::V15) {
-        super::balance::print_summary(client).await;
-    }
+    super::balance::print_summary(client).await;
 
     let digest = short_digest(&cluster.state_digest);
     match cluster.standing {

@@ -8,7 +8,7 @@ use crate::archive::ArchiveFloor;
 use crate::command::{Answer, SessionState};
 use crate::model::{NodeId, Ownership, RetiredBy, Session, Stream, StreamEpoch, StreamId};
 use crate::state::State;
-use crate::version::{LATEST, V15, V18};
+use crate::version::{LATEST, OLDEST_SERVED, V15, V18};
 
 impl Apply<'_> {
     pub(super) fn prune_archive(&mut self, floor: ArchiveFloor) -> CommandResult {
@@ -57,7 +57,8 @@ impl State {
         state
     }
 
-    /// The initial state of a cluster that `node` restores from this state. All sessions await recovery.
+    /// The initial state of a cluster that `node` restores from this state, at a version that is served. All sessions
+    /// await recovery.
     pub fn into_restored(mut self, node: NodeId) -> State {
         let index = self.index + 1;
         self.advance(index);
@@ -72,6 +73,7 @@ impl State {
         // The archive is replayed without the policy.
         self.clear_decisions();
         self.readmit(node);
+        upgrade(&mut self, OLDEST_SERVED).expect("only a session can prevent an upgrade");
         self
     }
 }

@@ -4,42 +4,17 @@
 //! tell its volume from a snapshot. So data that is appended after either always gets offsets of a new lineage. See
 //! `docs/design/archive.md`.
 
-use crate::model::{Position, Stream, StreamEpoch, StreamId};
+use crate::model::{Position, Stream, StreamId};
 use crate::state::State;
-use crate::version::V22;
-use std::collections::BTreeMap;
-use std::io;
-
-/// Where the records of each stream and epoch end in the WALs that await recovery.
-pub type WalEnds = BTreeMap<(StreamId, StreamEpoch), Position>;
 
 impl State {
     /// Makes all later offsets differ from those that another continuation of this state has issued. Earlier offsets
-    /// stay valid. Only [spilling](State::spill) can fail.
-    pub fn renew_offsets(&mut self, random: u32, wal_ends: &WalEnds) -> io::Result<()> {
-        if self.version >= V22 {
-            self.renew_offsets_on_open(random);
-            return Ok(());
-        }
-
-        // Earlier versions have no rule for `Open` that could do this on demand.
-        self.skip_stream_ids(random);
-        self.change_streams(is_appendable, |state, stream| {
-            let logged = wal_ends.get(&(stream.id, stream.epoch)).copied();
-            state.renew_lineage(stream.id, logged.map_or(stream.end, |end| end.max(stream.end)));
-        })
-    }
-
-    /// Like [`State::renew_offsets`], but leaves each stream as it is until its next `Open`.
-    pub(super) fn renew_offsets_on_open(&mut self, random: u32) {
-        self.skip_stream_ids(random);
-        self.first_lineage_since_restore = Some(self.next_stream);
-    }
-
-    /// An id then matches a given one of the other continuation as rarely as two checksums of offsets do. After
-    /// millions of renewals, ids still fit into a JavaScript number.
-    fn skip_stream_ids(&mut self, random: u32) {
+    /// stay valid. Each stream stays as it is until its next `Open`.
+    pub fn renew_offsets(&mut self, random: u32) {
+        // An id then matches a given one of the other continuation as rarely as two checksums of offsets do. After
+        // millions of renewals, ids still fit into a JavaScript number.
         self.next_stream.0 += u64::from(random);
+        self.first_lineage_since_restore = Some(self.next_stream);
     }
 
     /// Called when a stream is opened, so a stream that stays idle costs nothing.

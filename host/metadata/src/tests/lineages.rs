@@ -5,14 +5,9 @@ use crate::version::{V21, V22, V23};
 use std::collections::BTreeSet;
 
 /// Restores the cluster, and recovers the streams of `old` with `runs`. Returns the next session.
-fn restore(
-    cluster: &mut Cluster,
-    old: Session,
-    wal_ends: &WalEnds,
-    runs: &[(StreamId, u64, u64)],
-) -> Session {
+fn restore(cluster: &mut Cluster, old: Session, runs: &[(StreamId, u64, u64)]) -> Session {
     cluster.state = cluster.state.clone().into_restored(old.node);
-    cluster.state.renew_offsets(u32::MAX, wal_ends).unwrap();
+    cluster.state.renew_offsets(u32::MAX);
     cluster.index = cluster.state.index();
 
     let by = session(old.node.0, old.epoch.0 + 1);
@@ -38,7 +33,7 @@ fn only_a_stream_that_is_opened_gets_a_new_lineage() {
     let written = cluster.opened(first, "/written");
     let idle_before = cluster.stream(idle).clone();
 
-    let second = restore(&mut cluster, first, &WalEnds::new(), &[(written, 0, 5)]);
+    let second = restore(&mut cluster, first, &[(written, 0, 5)]);
     reopen(&mut cluster, second, written);
     assert_eq!(cluster.stream(idle), &idle_before);
     assert_eq!(cluster.stream(written).losses, [(Position(5), written)]);
@@ -62,7 +57,7 @@ fn only_appends_make_the_history_grow() {
 
         let mut lineages = BTreeSet::from([id]);
         for _ in 0..10 {
-            by = restore(&mut cluster, by, &WalEnds::new(), &[]);
+            by = restore(&mut cluster, by, &[]);
             reopen(&mut cluster, by, id);
             assert!(lineages.insert(cluster.stream(id).offsets));
         }
@@ -71,15 +66,17 @@ fn only_appends_make_the_history_grow() {
 }
 
 #[test]
-fn below_version_22_the_lineage_starts_after_the_records_in_the_wal() {
-    let mut cluster = Cluster::at_version(V21);
-    let first = session(1, 100);
-    let id = cluster.opened(first, "/written");
+fn a_restore_raises_an_older_state_to_version_22_and_no_further() {
+    for (before, after) in [(V21, V22), (V22, V22), (V23, V23)] {
+        let mut cluster = Cluster::at_version(before);
+        let first = session(1, 100);
+        let id = cluster.opened(first, "/written");
 
-    let wal_ends = WalEnds::from([((id, StreamEpoch(1)), Position(5))]);
-    restore(&mut cluster, first, &wal_ends, &[(id, 0, 5)]);
-    assert_eq!(cluster.stream(id).losses, [(Position(5), id)]);
-    assert_eq!(cluster.state.first_lineage_since_restore, None, "release 0.1.7 could not read it");
+        let second = restore(&mut cluster, first, &[(id, 0, 5)]);
+        assert_eq!(cluster.state.version(), after);
+        reopen(&mut cluster, second, id);
+        assert_eq!(cluster.stream(id).losses, [(Position(5), id)]);
+    }
 }
 
 #[test]

@@ -4,7 +4,6 @@ use super::limits::DISK_STALL;
 use crate::Metadata;
 use crate::core::Core;
 use crate::log_store::Activity;
-use headwater_node_metadata::version::V18;
 use std::time::Duration;
 
 /// An idle log is flushed this often, so that a stall is known before the next stream is placed.
@@ -20,9 +19,9 @@ fn in_flight(core: &Core) -> Duration {
     }
 }
 
-/// Whether to report a stall to the peers. Earlier versions cannot decode that.
+/// Whether to report a stall to the peers.
 pub(super) fn is_stalled(core: &Core) -> bool {
-    in_flight(core) >= DISK_STALL && core.published.view().version() >= V18
+    in_flight(core) >= DISK_STALL
 }
 
 /// How long a write to the data directory has been stalled, if an operator should know.
@@ -50,8 +49,7 @@ impl DiskWatch {
         if is_idle && now >= self.next_test {
             self.next_test = now + TEST_INTERVAL;
             // Fewer than three nodes set none aside.
-            let view = core.published.view();
-            if view.version() >= V18 && core.settings.set_aside && view.sessions().count() >= 3 {
+            if core.settings.set_aside && core.published.view().sessions().count() >= 3 {
                 core.log.test_disk();
             }
         }

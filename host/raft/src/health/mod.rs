@@ -62,7 +62,7 @@ pub(crate) struct Report {
     wants_store_samples: bool,
     /// It is short of CPU time, so its response times say nothing about the network.
     is_busy: bool,
-    /// A write to its data directory is stalled. Version 17 has no such field.
+    /// A write to its data directory is stalled.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_disk_stalled: bool,
 }
@@ -146,7 +146,7 @@ impl State {
     }
 }
 
-/// Whether this member exchanges reports.
+/// Whether this member exchanges reports. Below version 17, nodes of release 0.2.0 send none.
 pub(crate) fn is_enabled(core: &Core) -> bool {
     core.settings.probe && core.published.view().version() >= V17
 }

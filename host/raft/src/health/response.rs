@@ -8,7 +8,6 @@ use crate::core::Core;
 use crate::membership;
 use crate::propose::Proposer;
 use headwater_node_metadata::health::{Evidence, Grade};
-use headwater_node_metadata::version::V18;
 use headwater_node_metadata::{Command, Node, Outcome, Session};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -101,7 +100,7 @@ fn gather(core: &Core, crashes: &Crashes) -> Option<Facts> {
             nonce: live.nonce,
             report: report.cloned(),
             set_aside: view.set_aside(session.node),
-            crashes: crashes.evidence(session.node, state.now).filter(|_| view.version() >= V18),
+            crashes: crashes.evidence(session.node, state.now),
             takes_streams: view.node(session.node).is_some_and(Node::takes_streams),
             has_streams: view.open_count(session) > 0,
             is_handing_over: view.leaving(session.node).next().is_some(),

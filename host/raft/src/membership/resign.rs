@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Route of a [`StopNotice`]. Releases up to `f6034de6` lack it.
+/// Route of a [`StopNotice`].
 pub(crate) const STOPPING_PATH: &str = "/stopping";
 
 /// How long a leader waits for a leadership transfer.

@@ -7,14 +7,13 @@ use crate::core::Core;
 use crate::upgrade::status;
 use crate::{Metadata, health, wire};
 use futures_util::future::join_all;
-use headwater_node_metadata::version::V14;
 use headwater_node_metadata::{NodeId, Session};
 use headwater_node_transport::{Lane, Peer, PeerError, host_name};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Asks a peer to connect to the sender. Releases up to `f6034de6` lack it.
+/// Asks a peer to connect to the sender.
 pub(crate) const PATH: &str = "/reach";
 
 const CONNECT_BACK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -91,8 +90,7 @@ async fn connect_back(core: &Core, Peer { member, address, .. }: &Peer) -> Resul
 /// Waits until each registered peer that this node reaches can reach it.
 pub async fn wait_for_peers(metadata: &Metadata) {
     let core = &*metadata.core;
-    // Peers connect back on a route that version 14 lacks.
-    while core.transport.format().max() > V14 {
+    loop {
         let found = find_obstacle(core).await;
         let previous = std::mem::replace(&mut *core.obstacle.lock(), found.clone());
         let Some(obstacle) = found else { return };
@@ -111,7 +109,7 @@ pub fn obstacle(metadata: &Metadata) -> Option<Obstacle> {
 enum Outcome {
     Responded(ReachResponse),
     Unresolved(String),
-    /// It is dead, or runs an earlier release.
+    /// It is dead, or is starting.
     Unknown,
 }
 

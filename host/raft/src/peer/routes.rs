@@ -11,7 +11,6 @@ use crate::liveness::{RENEW_PATH, Renewal};
 use crate::upgrade::{finalize, status};
 use crate::{barrier, health, membership, propose, wire};
 use headwater_node_env::count;
-use headwater_node_metadata::version::V14;
 use headwater_node_transport::{Body, MAX_MESSAGE_BYTES, Sender, Service, full, reject};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
@@ -124,12 +123,8 @@ async fn handle(core: Arc<Core>, sender: Sender, request: Request<Incoming>) -> 
         "/state/keep" => {
             respond(&core, request, async |message| keep::handle_keep(&core, message).await).await
         }
-        status::PATH if core.transport.format().max() > V14 => {
-            respond(&core, request, async |()| Ok(status::supported(&core))).await
-        }
-        reach::PATH if core.transport.format().max() > V14 => {
-            respond(&core, request, async |sender| Ok(reach::handle(&core, sender).await)).await
-        }
+        status::PATH => respond(&core, request, async |()| Ok(status::supported(&core))).await,
+        reach::PATH => respond(&core, request, async |sender| Ok(reach::handle(&core, sender).await)).await,
         membership::STOPPING_PATH => {
             respond(&core, request, async |notice| {
                 core.stop_notices.record(&core, notice);

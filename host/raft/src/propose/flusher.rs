@@ -198,8 +198,7 @@ async fn commit_entry(
     let mut first = true;
 
     loop {
-        let need =
-            if first && placements::may_skip(core, &entry) { Need::UnlessRedundant } else { Need::Always };
+        let need = if first && placements::may_skip(&entry) { Need::UnlessRedundant } else { Need::Always };
         if !first {
             count(&core.counters.repeats);
         }

@@ -7,15 +7,14 @@
 use super::send::{Attempt, write_once};
 use crate::core::Core;
 use futures_util::future::join_all;
-use headwater_node_metadata::version::V19;
 use headwater_node_metadata::{Answer, Command, Effective, Entry, Outcome, StreamId};
 use std::sync::Arc;
 
 /// The route of an entry that the leader may skip.
 pub(crate) const PLACE_PATH: &str = "/place";
 
-pub(super) fn may_skip(core: &Core, entry: &Entry) -> bool {
-    commands(entry).iter().all(|it| it.as_place().is_some()) && core.published.view().version() >= V19
+pub(super) fn may_skip(entry: &Entry) -> bool {
+    commands(entry).iter().all(|command| command.as_place().is_some())
 }
 
 /// The outcomes of an entry, if the local view has an owner for each of its streams.

@@ -37,7 +37,7 @@ pub(crate) enum Attempt {
     Retry(String),
     /// The member has stopped.
     Stopped(String),
-    /// The entry was not appended, and never will be. From cluster version 19.
+    /// The entry was not appended, and never will be.
     Skipped {
         /// The entry is redundant at this index.
         index: u64,

@@ -35,9 +35,8 @@ fn unavailable(why: impl ToString) -> FinalizeError {
     FinalizeError::Unavailable(why.to_string())
 }
 
-/// Returns the cluster version once the local view has reached this build's newest.
-pub(crate) async fn run(core: &Arc<Core>) -> Result<u32, FinalizeError> {
-    let version = core.transport.format().max();
+/// Returns `version` once the local view has reached it.
+pub(crate) async fn run(core: &Arc<Core>, version: u32) -> Result<u32, FinalizeError> {
     let mut last_error = "timed out".to_owned();
     let attempts = async {
         while core.published.view().version() < version {
@@ -57,7 +56,7 @@ pub(crate) async fn run(core: &Arc<Core>) -> Result<u32, FinalizeError> {
 }
 
 async fn attempt(core: &Arc<Core>, version: u32) -> Result<u64, FinalizeError> {
-    // Names the offending nodes even if there is no quorum or the leader is an older build.
+    // Names the offending nodes even if there is no quorum.
     check_nodes(core, version).await?;
     let leader = core.leader().ok_or_else(|| unavailable("there is no leader"))?;
     if leader == core.me.member {

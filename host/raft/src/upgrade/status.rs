@@ -99,8 +99,6 @@ pub(crate) async fn request(core: &Core, member: Option<u64>) -> Result<VersionR
     let call = core.transport.call(&peer.address, member, Lane::Control, PATH, message, REQUEST_TIMEOUT);
     match call.await.map_err(|error| error.to_string())? {
         (StatusCode::OK, body) => wire::read_message::<Result<VersionRange, String>>(&body)?,
-        // Builds that support only version 14 lack the route.
-        (StatusCode::NOT_FOUND, _) => Ok(VersionRange { min: V14, max: V14 }),
         (_, body) => {
             Err(format!("{} rejected the request: {}", peer.address, String::from_utf8_lossy(&body)))
         }

@@ -253,7 +253,7 @@ impl Successor {
         let streams = restore.state.totals().total();
         let mut state = restore.state.into_restored(self.options.node);
         if self.previous.is_some() {
-            state.renew_offsets(self.env.entropy.u64() as u32, &restore.wals.ends)?;
+            state.renew_offsets(self.env.entropy.u64() as u32);
         }
         let dir = write_generation(&store, next, state, dir, progress).await?;
 

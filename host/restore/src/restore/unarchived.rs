@@ -2,7 +2,7 @@
 
 use crate::scan::wal::lacks_open;
 use bytes::Bytes;
-use headwater_node_metadata::{Session, State, StreamEpoch, StreamId, WalEnds};
+use headwater_node_metadata::{Session, State, StreamEpoch, StreamId};
 use headwater_node_store::recover::Replayed;
 use headwater_node_store::wal::METADATA_STREAM;
 use std::collections::BTreeSet;
@@ -12,8 +12,6 @@ use std::collections::BTreeSet;
 pub(super) struct Unarchived {
     /// The recent segments of all sessions.
     pub segments: Vec<Bytes>,
-    /// Where the records of each stream end.
-    pub ends: WalEnds,
     /// The streams with records, and their epochs. Only the `Open` of epoch 1 did not wait for the archive.
     opens: BTreeSet<(Session, StreamId, StreamEpoch)>,
     /// Records of unknown streams are lost.
@@ -25,8 +23,6 @@ pub(super) struct Unarchived {
 impl Unarchived {
     /// Adds a group of a live session's WAL. Returns false if the group may have lost a recent segment.
     pub(crate) fn push(&mut self, session: Session, group: &Replayed) -> bool {
-        self.note_ends(group);
-
         let (Replayed::Records { records, .. } | Replayed::Damaged { salvaged: records, .. }) = group;
         for record in records {
             match record.stream {
@@ -45,15 +41,6 @@ impl Unarchived {
                 self.note_unknown_loss();
                 false
             }
-        }
-    }
-
-    /// Adds only the ends of a group's records.
-    pub(crate) fn note_ends(&mut self, group: &Replayed) {
-        let (Replayed::Records { records, .. } | Replayed::Damaged { salvaged: records, .. }) = group;
-        for record in records {
-            let end = self.ends.entry((record.stream, record.epoch)).or_default();
-            *end = record.end().max(*end);
         }
     }
 

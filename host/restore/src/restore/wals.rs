@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use headwater_node_archive::{Archive, Extended};
 use headwater_node_env::Env;
 use headwater_node_metadata::version::{V17, V20};
-use headwater_node_metadata::{Session, State, WalEnds, WalSeq, WalServer};
+use headwater_node_metadata::{Session, State, WalSeq, WalServer};
 use headwater_node_store::{Pairing, Store, StoreError, Stores};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,8 +36,6 @@ pub(super) struct Wals {
     /// Set if a WAL store belongs to a store elsewhere, of which this one may be a copy.
     paired_elsewhere: Option<StoreError>,
     is_older_copy: bool,
-    /// Complete once the WALs are sealed.
-    pub ends: WalEnds,
 }
 
 impl Wals {
@@ -52,7 +50,6 @@ impl Wals {
             lost: BTreeMap::new(),
             paired_elsewhere: None,
             is_older_copy: false,
-            ends: WalEnds::new(),
         }
     }
 
@@ -189,7 +186,6 @@ impl Wals {
             state.skip_ids(self.env.entropy.u64());
         }
         unarchived.adopt(&mut state)?;
-        self.ends = unarchived.ends;
         if is_doubted {
             progress(
                 "the database may have failed over since the cluster last used it. If it has lost commits, the last \
@@ -221,11 +217,9 @@ impl Wals {
             return Ok(Some(absence(wal, state)));
         };
         let mut is_intact = true;
+        // All that a session has logged or opened precedes its end in the metadata log.
         if wal.is_live {
             wal.scan(store, &log, |group| is_intact &= unarchived.push(wal.session, group)).await?;
-        } else if state.open_count(wal.session) > 0 {
-            // All that a session has logged or opened precedes its end in the metadata log.
-            wal.scan(store, &log, |group| unarchived.note_ends(group)).await?;
         }
         Ok((!is_intact).then(|| wal.damage("changes to the metadata may be lost").to_string()))
     }

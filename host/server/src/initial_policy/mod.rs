@@ -65,6 +65,11 @@ impl InitialPolicy {
         Ok(InitialPolicy { is_founder: false, validated, is_compared: false })
     }
 
+    /// Below version 19, the founder did not activate a policy, and it may be gone by now.
+    pub(crate) fn adopt_older_cluster(&mut self, view: &View) {
+        self.is_founder |= view.awaits_raise() && view.version() < V19;
+    }
+
     /// Returns once the cluster has a policy, or with false if the session has ended.
     pub(crate) async fn establish(
         &mut self,
@@ -139,10 +144,6 @@ async fn activate(parts: &Components, session: Session, policy: Validated) -> Re
 }
 
 async fn wait_for_founder(parts: &Components) -> bool {
-    // The founder of an earlier release may never activate one.
-    if parts.metadata.view().version() < V19 {
-        return true;
-    }
     let mut ended = parts.metadata.session_end();
     let mut fatal = parts.metadata.fatal();
     loop {

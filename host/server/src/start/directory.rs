@@ -7,7 +7,7 @@ use super::policy::UnloadedPolicy;
 use super::standby::History;
 use super::{Start, StartFailure, bootstrap, space};
 use crate::initial_policy::InitialPolicy;
-use crate::store_check::{self, position};
+use crate::store_check::position;
 use crate::store_probe::{probe, retry};
 use crate::{BootstrapError, NodeError, Settings, policy_sync, wal_store};
 use futures_util::future::try_join3;
@@ -250,13 +250,11 @@ impl Preparation<'_> {
         let (Some(url), Some(_)) = (self.settings.wal_store(), latest) else {
             return Ok(self.stores.clone());
         };
-        let Plan::Restore(restore) = plan else {
-            return wal_store::open(self.env, self.stores, url, dir.has_log()).await;
-        };
 
-        store_check::wal_store::check_version(restore.state())?;
         let stores = wal_store::open(self.env, self.stores, url, dir.has_log()).await?;
-        retry(self.env, || stores.wal().pairing(&stores.main, url)).await?.check()?;
+        if matches!(plan, Plan::Restore(_)) {
+            retry(self.env, || stores.wal().pairing(&stores.main, url)).await?.check()?;
+        }
         Ok(stores)
     }
 

@@ -18,6 +18,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// precede the first registration, after which the archive would continue from the directory.
 pub(crate) async fn check(parts: &Components, archiver: &Archiver, epoch: Epoch) -> Result<(), NodeError> {
     let view = parts.metadata.view();
+    // Version 14 has no archive to compare with.
     if !parts.metadata.is_sole_voter() || view.version() < V15 {
         return Ok(());
     }

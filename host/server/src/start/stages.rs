@@ -110,7 +110,8 @@ pub(crate) async fn run_stages(
         startup.process.started.set();
     }
 
-    initial_policy.is_founder = dir.is_founder() || startup.settings.mode().restores_itself();
+    initial_policy.is_founder =
+        dir.is_founder() || start.is_restored() || startup.settings.mode().restores_itself();
     // A restore has fenced all other processes. Take an epoch above theirs, in case their clocks were ahead.
     let epoch = restored.map_or(epoch, |restored| epoch.max(Epoch(restored.highest.0 + 1)));
     let member = match startup.start_raft(dir, &storage, epoch, start).await {
@@ -154,6 +155,7 @@ fn assemble(startup: Startup, products: Products, origin: Origin) -> Node {
         policies: member.policies,
         stores: storage.stores,
         phase: watch::Sender::new(Phase::Registering),
+        session_demand: Default::default(),
         streams: member.streams,
         movement: member.movement,
         rebalance: Rebalance::default(),

@@ -4,8 +4,7 @@ use super::verdict::{self, Verdict};
 use super::{Round, peers, position, until_decided};
 use crate::{Components, NodeError};
 use futures_util::future::try_join_all;
-use headwater_node_metadata::version::V16;
-use headwater_node_metadata::{NodeId, Session, State, WalFormat, WalSeq, WalStore};
+use headwater_node_metadata::{NodeId, Session, WalFormat, WalSeq, WalStore};
 use headwater_node_raft::StartError;
 use headwater_node_store::{Store, StoreError, wal};
 use std::collections::BTreeSet;
@@ -22,26 +21,12 @@ struct RequiredWal {
     end: WalSeq,
 }
 
-/// Fails if the cluster cannot record the location of a WAL.
-pub(crate) fn check_version(view: &State) -> Result<(), StartError> {
-    // A new cluster gets its version with its first node.
-    if view.version() >= V16 || view.nodes().next().is_none() {
-        return Ok(());
-    }
-    Err(StartError::Refused(format!(
-        "--wal-store needs cluster version {V16}, but the cluster is at version {}. Start all nodes without the \
-         flag, run `headwater upgrade finalize`, and then add it",
-        view.version()
-    )))
-}
-
 /// Waits until the WAL store is known to be right, and fails if it is known not to be.
 ///
 /// Runs before registering, and again once `recorded` has its location in the metadata. Of two nodes that start
 /// together, the later one then finds the other's session.
 pub(crate) async fn verify(parts: &Components, recorded: Option<Session>) -> Result<(), NodeError> {
     let Some((own, store)) = parts.stores.separate() else { return Ok(()) };
-    check_version(&parts.metadata.view())?;
     let check = Check { parts, own, store, recorded };
     let waiting = "cannot serve yet: verifying that --wal-store is the cluster's WAL store";
     until_decided(&parts.env, waiting, || check.round()).await

@@ -7,7 +7,6 @@
 use super::position::{self, ArchiveEnd};
 use crate::Components;
 use headwater_node_archive::{Archive, Archiver};
-use headwater_node_metadata::version::V17;
 use headwater_node_metadata::{Command, Session, WalFormat, WalSeq, WalServer};
 use headwater_node_store::{StoreError, wal};
 use headwater_node_stream::Streams;
@@ -41,7 +40,7 @@ pub(crate) async fn main_store_loss(parts: &Components, archiver: &Archiver) -> 
 
 /// The database server that holds the WAL, if the metadata has another.
 async fn new_server(parts: &Components, session: Session) -> Result<Option<WalServer>, StoreError> {
-    if !parts.stores.wal().is_database() || parts.metadata.view().version() < V17 {
+    if !parts.stores.wal().is_database() {
         return Ok(None);
     }
     let server = parts.stores.wal().wal_server().await?;

@@ -65,9 +65,8 @@ fn the_owner_checks_the_token_of_each_append_in_a_batch() {
 }
 
 #[test]
-fn from_version_16_only_a_wake_event_needs_no_token() {
+fn only_a_wake_event_needs_no_token() {
     scenario(async |cluster| {
-        cluster.fail_point(1, "raft.bootstrap.v15", "error");
         cluster.start_secured(&[]).await?;
         let root = cluster.open_secured(&["/s", "/wake", "/job"]).await?.text;
         // The owner of `/job` sends its events to the owner of `/wake`.
@@ -81,17 +80,12 @@ fn from_version_16_only_a_wake_event_needs_no_token() {
         .await?;
         until(|| cluster.owner(ENTRY, "/job") == Some(ENTRY)).await;
 
-        for (events, bare_post) in [(1, 204), (2, 401)] {
-            ensure!(send_bare(cluster, "POST").await? == bare_post);
-            ensure!(send_bare(cluster, "HEADWATER-WAKE").await? == 204);
-            let spec = json!({ "type": "pull-wake", "streams": ["job"], "wake_stream": "wake" }).to_string();
-            let subscription = format!("/__ds/subscriptions/{events}");
-            cluster.call(ENTRY, &root, "PUT", &subscription, &spec).await?.expect(201)?;
-            cluster.call(ENTRY, &root, "POST", "/job", "work").await?.expect(204)?;
-            until(|| cluster.parts(ENTRY).subscriptions.counters().wake_events == events).await;
-            cluster.parts(OWNER).metadata.finalize_upgrade().await?;
-            cluster.assert_converged().await;
-        }
+        ensure!(send_bare(cluster, "POST").await? == 401);
+        ensure!(send_bare(cluster, "HEADWATER-WAKE").await? == 204);
+        let spec = json!({ "type": "pull-wake", "streams": ["job"], "wake_stream": "wake" }).to_string();
+        cluster.call(ENTRY, &root, "PUT", "/__ds/subscriptions/1", &spec).await?.expect(201)?;
+        cluster.call(ENTRY, &root, "POST", "/job", "work").await?.expect(204)?;
+        until(|| cluster.parts(ENTRY).subscriptions.counters().wake_events == 1).await;
         Ok(())
     });
 }

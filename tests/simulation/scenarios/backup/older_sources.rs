@@ -108,7 +108,7 @@ fn ordinary_changes_and_restores_are_not_refused() {
 fn before_version_23_an_older_store_is_refused_by_its_log_index() {
     run(async {
         let mut source = Cluster::new(1);
-        source.fail_point(1, "raft.bootstrap.v15", "error");
+        source.fail_point(1, "raft.bootstrap.v21", "error");
         source.start(1).await;
         let copy = Cluster::new(2);
         back_up(&source, &copy).await.unwrap();
@@ -118,7 +118,7 @@ fn before_version_23_an_older_store_is_refused_by_its_log_index() {
             create_with(&source, &format!("/{number}"), "x").await;
         }
         back_up(&source, &copy).await.unwrap();
-        assert_eq!(source.parts(1).metadata.view().version(), 15);
+        assert_eq!(source.parts(1).metadata.view().version(), 22);
         assert_eq!(check(&copy).await.unwrap().states.len(), 2);
 
         go_back(&mut source, earlier).await;

@@ -163,25 +163,3 @@ fn the_policy_sees_what_caused_a_first_use() {
         Ok(())
     });
 }
-
-#[test]
-fn groups_wait_for_cluster_version_16() {
-    scenario(async |cluster| {
-        cluster.fail_point(1, "raft.bootstrap.v15", "error");
-        cluster.start_three(5).await?;
-        activate(cluster, "rules", "").await?;
-        let request = json!({ "digest": "rules", "config": TOGETHER });
-        let refusal = cluster.api(1).post("/admin/policies/activate", &request).await?.expect(409)?.json()?;
-        ensure!(refusal.to_string().contains("headwater upgrade finalize"), "{refusal}");
-
-        // A node of the previous release does not know that the configuration uses groups.
-        activate(cluster, "rules", TOGETHER).await?;
-        create_rooms(cluster).await?;
-        ensure!(rooms_per_node(cluster).is_err());
-        ensure!(explain(cluster, "/rooms/1/doc").await?["group"].is_null());
-
-        cluster.parts(1).metadata.finalize_upgrade().await?;
-        cluster.assert_converged().await;
-        rebalance(cluster).await
-    });
-}

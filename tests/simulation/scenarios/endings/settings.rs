@@ -1,10 +1,7 @@
 //! Which streams get a timer, and which headers are refused.
 
-use super::{
-    CLOSE_AFTER, REASON, Wait, close, create, expect_closed, expect_open, expect_problem, head, open, post,
-    put, renewal,
-};
-use crate::harness::{Cluster, next, url};
+use super::{CLOSE_AFTER, REASON, Wait, close, create, expect_closed, expect_open, head, open, post, put};
+use crate::harness::{Cluster, url};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use headwater_harness::Response;
@@ -135,43 +132,5 @@ fn the_default_of_a_prefix_closes_the_streams_of_unmodified_writers() {
         cluster.rebuild().await?;
         put(&client, 1, "/chat/restored").create().await?;
         expect_limit(cluster, "/chat/restored", Some("3600")).await
-    });
-}
-
-#[test]
-fn the_extensions_are_refused_until_the_upgrade_is_finalized() {
-    scenario(async |cluster| {
-        cluster.fail_point(1, "raft.bootstrap.v15", "error");
-        cluster.start_three(5).await?;
-        let client = cluster.client();
-        put(&client, 1, "/s").header(COPY, "true").create().await?;
-        post(&client, 1, "/s", "first,").follow().await?.expect(204)?;
-        let entry = next(cluster.agreed_owner("/s").await?);
-        let requests = [
-            (put(&client, entry, "/timed").header(CLOSE_AFTER, "60"), 201),
-            (put(&client, entry, "/failed").header("stream-closed", "true").header(REASON, "failed"), 201),
-            (renewal(&client, entry, "/s"), 204),
-            (
-                post(&client, entry, "/s", "last").header("stream-closed", "true").header(REASON, "stopped"),
-                204,
-            ),
-            (close(&client, entry, "/s").header(REASON, "stopped"), 204),
-        ];
-        for (request, _) in &requests {
-            expect_problem(request.clone().follow().await?, 409, "not-finalized")?;
-        }
-        set_default(cluster, "/chat/", "1h").await?.expect(409)?;
-        expect_missing(cluster, "/timed").await?;
-        expect_missing(cluster, "/failed").await?;
-        expect_open(&head(cluster, 1, "/s").await?)?;
-
-        cluster.parts(1).metadata.finalize_upgrade().await?;
-        cluster.assert_converged().await;
-        for (request, status) in requests {
-            request.follow().await?.expect(status)?;
-        }
-        // This stream was opened before the upgrade.
-        expect_closed(&head(cluster, 1, "/s").await?, Some("stopped"))?;
-        cluster.expect_content("/s", "first,last").await
     });
 }

@@ -5,13 +5,18 @@ use crate::harness::{Cluster, run, until};
 use headwater_node_metadata::{
     Answer, Command, NodeId, ObjectKey, Outcome, Position, Rejection, Run, Session, StreamRun, WalSeq,
 };
+use object_store::ObjectStoreExt;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 
-/// Restarts all nodes without the entries of `/after`. Returns the session that owned it.
-async fn lose_synced_entries(cluster: &mut Cluster) -> Session {
-    cluster.bootstrap(3).await;
-    cluster.create(1, "/before").await;
-    cluster.append(1, "/before", "x").await;
-    let old: Vec<_> = (1..=3).map(|node| cluster.world.disk(&format!("n{node}")).image()).collect();
+type Image = BTreeMap<PathBuf, Vec<u8>>;
+
+fn images(cluster: &Cluster) -> Vec<Image> {
+    (1..=3).map(|node| cluster.world.disk(&format!("n{node}")).image()).collect()
+}
+
+/// Returns the session that owned the new stream `/after`.
+async fn append_and_cut_power(cluster: &mut Cluster) -> Session {
     cluster.create(1, "/after").await;
     cluster.append(1, "/after", "acknowledged").await;
     let owner = cluster.owner(1, "/after").unwrap();
@@ -19,13 +24,16 @@ async fn lose_synced_entries(cluster: &mut Cluster) -> Session {
     for node in 1..=3 {
         cluster.power_cut(node);
     }
-    // Simulate disks that acknowledge flushes without performing them: all lose the second stream.
-    for (node, image) in (1..=3).zip(old) {
+    session
+}
+
+/// Simulates disks that acknowledge flushes without performing them: all lose what followed their images.
+async fn restart_from(cluster: &mut Cluster, images: Vec<Image>) {
+    for (node, image) in (1..=3).zip(images) {
         cluster.world.disk(&format!("n{node}")).restore(image);
         let config = cluster.config(node);
         cluster.try_start(config).await.unwrap();
     }
-    session
 }
 
 /// Cases: OWN-12.
@@ -33,7 +41,13 @@ async fn lose_synced_entries(cluster: &mut Cluster) -> Session {
 fn lost_log_entries_are_restored_from_the_archive() {
     run(async {
         let mut cluster = Cluster::new(37);
-        lose_synced_entries(&mut cluster).await;
+        cluster.bootstrap(3).await;
+        cluster.create(1, "/before").await;
+        cluster.append(1, "/before", "x").await;
+        let old = images(&cluster);
+        append_and_cut_power(&mut cluster).await;
+        restart_from(&mut cluster, old).await;
+
         tokio::time::sleep(std::time::Duration::from_secs(10)).await;
         let ready = cluster.admin(1, http::Method::GET, "/ready", "").await;
         assert!(String::from_utf8_lossy(&ready.body).contains("headwater restore"), "{ready:?}");
@@ -49,8 +63,20 @@ fn lost_log_entries_are_restored_from_the_archive() {
 fn lost_log_entries_are_detected_during_recovery() {
     run(async {
         let mut cluster = Cluster::new(37);
-        cluster.fail_point(1, "raft.bootstrap.v14", "error");
-        let session = lose_synced_entries(&mut cluster).await;
+        cluster.hold_at_version(14, 3).await;
+        cluster.create_while_held("/before", "text/plain").await.unwrap();
+        cluster.assert_converged().await;
+        let old = images(&cluster);
+        cluster.let_go().await;
+        let session = append_and_cut_power(&mut cluster).await;
+
+        // Version 14 has no archive that would show the loss.
+        for prefix in ["meta", "reached"] {
+            for key in cluster.stored(prefix).await.into_keys() {
+                cluster.objects.delete(&key.into()).await.unwrap();
+            }
+        }
+        restart_from(&mut cluster, old).await;
         let owner = session.node.0;
         for node in 1..=3 {
             cluster.wait_until_serving(node).await;
@@ -59,6 +85,7 @@ fn lost_log_entries_are_detected_during_recovery() {
             .await;
         let noticed = |node| cluster.parts(node).streams.load_full().unwrap().counters().unknown_records;
         assert!((1..=3).map(noticed).sum::<u64>() > 0, "no node counted the unknown records");
+        cluster.append(1, "/before", "x").await;
         assert_eq!(cluster.read(1, "/before").await, "x");
         cluster.assert_converged().await;
     });

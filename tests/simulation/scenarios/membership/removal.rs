@@ -191,22 +191,3 @@ fn nodes_left_over_from_a_restore_can_be_removed() {
         Ok(())
     });
 }
-
-#[test]
-fn replacing_a_dead_voter_at_version_14_unblocks_finalize_and_remove() {
-    for (replacement, wait_ms) in [(3, 6_000), (4, 61_000)] {
-        scenario(async |cluster| {
-            cluster.fail_point(1, "raft.bootstrap.v14", "error");
-            cluster.start_three(5).await?;
-            cluster.kill(3);
-            cluster.erase(&machine(3));
-            expect(&post(cluster, 1, 3, "remove").await, 409, "headwater upgrade finalize")?;
-            ensure!(cluster.parts(1).metadata.finalize_upgrade().await.is_err());
-
-            cluster.restart(replacement).await?;
-            sleep_ms(wait_ms).await;
-            cluster.parts(1).metadata.finalize_upgrade().await?;
-            expect(&post(cluster, 1, 3, "remove").await, 200, "removed")
-        });
-    }
-}

@@ -5,16 +5,16 @@ use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use headwater_harness::load::{Load, Shape};
 use headwater_node_metadata::NodeId;
-use headwater_node_metadata::version::{LATEST, V14};
+use headwater_node_metadata::version::{LATEST, V22};
 use headwater_node_store::testing::{Fault, Op};
 use http::{Method, StatusCode};
 use std::time::Duration;
 
-const OLD_BUILD: &str = "raft.build.v14";
+const OLD_BUILD: &str = "raft.build.v22";
 
-async fn start_at_version_14(cluster: &mut Cluster) -> Result<Load> {
+async fn start_at_version_22(cluster: &mut Cluster) -> Result<Load> {
     cluster.start_three_with(5, |config| config.cluster.snapshot_every = 20).await?;
-    ensure!(cluster.parts(1).metadata.view().version() == 14);
+    ensure!(cluster.parts(1).metadata.view().version() == V22);
     cluster.set_peer_latency(5);
     let shape = Shape { streams: 3, pause: Duration::from_millis(200), ..Shape::default() };
     let load = cluster.start_load(shape).await?;
@@ -35,7 +35,7 @@ fn rolling_upgrade_with_a_rollback_loses_nothing() {
         for node in NODES {
             cluster.fail_point(node, OLD_BUILD, "error");
         }
-        let load = start_at_version_14(cluster).await?;
+        let load = start_at_version_22(cluster).await?;
         for (node, old) in [(1, false), (2, false), (2, true), (3, false)] {
             cluster.power_cut(node);
             if old {
@@ -56,8 +56,8 @@ fn rolling_upgrade_with_a_rollback_loses_nothing() {
 fn leader_crash_at_each_step_of_finalizing_loses_nothing() {
     for point in ["raft.upgrade.checked", "raft.upgrade.committed", "raft.upgrade.stamped"] {
         scenario(async |cluster| {
-            cluster.fail_point(1, "raft.bootstrap.v14", "error");
-            let load = start_at_version_14(cluster).await?;
+            cluster.fail_point(1, "raft.bootstrap.v21", "error");
+            let load = start_at_version_22(cluster).await?;
             let leader = cluster.wait_for_leader().await;
             cluster.fail_point(leader, point, "exit");
             // Whether this succeeds depends on how far the entry got.
@@ -66,7 +66,7 @@ fn leader_crash_at_each_step_of_finalizing_loses_nothing() {
             cluster.restart(leader).await?;
             let version = cluster.parts(leader).metadata.view().version();
             ensure!(
-                version == if point.ends_with("checked") { 14 } else { LATEST },
+                version == if point.ends_with("checked") { V22 } else { LATEST },
                 "{version} after {point}"
             );
             finalize_and_verify(cluster, load).await
@@ -75,16 +75,13 @@ fn leader_crash_at_each_step_of_finalizing_loses_nothing() {
 }
 
 #[test]
-fn named_addresses_are_published_after_finalizing_and_by_each_session() {
+fn named_addresses_are_published_by_each_session() {
     scenario(async |cluster| {
         let address = |cluster: &Cluster| {
             cluster.parts(1).metadata.view().addresses(NodeId(2)).map(|all| all["internal"].clone())
         };
         cluster.flags = vec!["--advertise-named", "internal=http://old"];
-        cluster.fail_point(1, "raft.bootstrap.v14", "error");
-        let load = start_at_version_14(cluster).await?;
-        ensure!(address(cluster).is_none());
-        finalize_and_verify(cluster, load).await?;
+        cluster.start_three(5).await?;
         until(|| address(cluster).as_deref() == Some("http://old")).await;
         cluster.flags = vec!["--advertise-named", "internal=http://new"];
         cluster.kill(2);
@@ -97,17 +94,18 @@ fn named_addresses_are_published_after_finalizing_and_by_each_session() {
 #[test]
 fn member_that_missed_the_upgrade_catches_up() {
     scenario(async |cluster| {
-        cluster.fail_point(1, "raft.bootstrap.v14", "error");
-        let load = start_at_version_14(cluster).await?;
+        cluster.fail_point(1, "raft.bootstrap.v21", "error");
+        let load = start_at_version_22(cluster).await?;
         let leader = cluster.wait_for_leader().await;
         let (lagging, point) = (next(leader), "raft.upgrade.checked");
+        let earlier_hits = cluster.hits(leader, point);
         cluster.fail_point(leader, point, "pause");
         let (finalized, ()) = tokio::join!(cluster.parts(next(lagging)).metadata.finalize_upgrade(), async {
-            until(|| cluster.hits(leader, point) > 0).await;
+            until(|| cluster.hits(leader, point) > earlier_hits).await;
             cluster.isolate(lagging);
             cluster.fail_point(leader, point, "off");
         });
-        ensure!(finalized? == LATEST && cluster.parts(lagging).metadata.view().version() == 14);
+        ensure!(finalized? == LATEST && cluster.parts(lagging).metadata.view().version() == V22);
         // The next leader needs the vote of the lagging member.
         cluster.power_cut(leader);
         cluster.rejoin(lagging);
@@ -121,11 +119,11 @@ fn member_that_missed_the_upgrade_catches_up() {
 fn finalize_succeeds_only_once_the_switch_is_archived() {
     run(async {
         let mut cluster = Cluster::new(61);
-        cluster.fail_point(1, "raft.bootstrap.v14", "error");
+        cluster.fail_point(1, "raft.bootstrap.v21", "error");
         cluster.bootstrap(1).await;
         let view = || cluster.parts(1).metadata.view();
         let finalize = || cluster.admin(1, Method::POST, "/admin/upgrade/finalize", "");
-        assert_eq!(view().version(), V14);
+        assert_eq!(view().version(), V22);
 
         cluster.faults.one_in(1, Op::Put, "meta/", Fault::Unavailable);
         let response = finalize().await;

@@ -94,16 +94,17 @@ fn subscriptions_accept_every_spelling() {
 #[test]
 fn streams_from_version_14_each_stay_reachable() {
     scenario(async |cluster| {
-        cluster.fail_point(1, "raft.bootstrap.v14", "error");
-        start(cluster, 2).await?;
-        let client = cluster.client();
+        cluster.hold_at_version(14, 2).await;
         let names = ["/%5F_ds", "/%C3%BC", "/%c3%bc", "/a//../b", "/\u{9b}", "/ü"];
         for name in names {
-            let (created, _) = send(cluster, "PUT", name, "", 201).await?;
-            assert_eq!(created.header("location").is_none(), name == "/\u{9b}", "{name:?}");
+            cluster.create_while_held(name, "text/plain").await?;
+        }
+        cluster.let_go().await;
+
+        let client = cluster.client();
+        for name in names {
             client.post(url(1, name)).content_type("text/plain").body(name).follow().await?.expect(204)?;
         }
-        cluster.command(1, &["upgrade", "finalize"]).await?;
         cluster.assert_converged().await;
         for (spelling, name) in names.into_iter().zip(names).chain([("/%c2%9b", "/\u{9b}")]) {
             for node in cluster.running() {

@@ -105,13 +105,13 @@ async fn tail(cluster: &Cluster, stream: &str) -> Result<String> {
 }
 
 #[test]
-fn only_streams_created_after_finalizing_get_the_new_offsets() {
+fn only_streams_created_after_version_14_get_the_new_offsets() {
     scenario(async |cluster| {
-        cluster.fail_point(1, "raft.bootstrap.v14", "error");
-        cluster.start_three(5).await?;
-        cluster.open_stream("/old").await?;
+        cluster.hold_at_version(14, 3).await;
+        cluster.create_while_held("/old", crate::harness::BINARY).await?;
+        cluster.let_go().await;
+        cluster.append_with_retry(1, "/old", "first,").await?;
         let old = tail(cluster, "/old").await?;
-        cluster.parts(1).metadata.finalize_upgrade().await?;
         cluster.open_stream("/new").await?;
         let (client, new) = (cluster.client(), tail(cluster, "/new").await?);
 

@@ -218,20 +218,6 @@ fn the_cost_of_a_cold_read_follows_the_result() {
     });
 }
 
-#[test]
-fn a_selection_is_not_sent_to_an_owner_that_would_ignore_it() {
-    scenario(async |cluster| {
-        cluster.fail_point(1, "raft.build.v14", "error");
-        cluster.start_three(5).await?;
-        create(cluster, "/a", JSON, "[1, 2]").await?;
-        let refused = get(cluster, 2, "/a?tail=1").await?.expect(503)?;
-        ensure!(refused.text().contains("upgraded"), "{}", refused.describe());
-        cluster.move_stream("/a", 3).await?;
-        ensure!(get(cluster, 2, "/a?tail=1").await?.json()? == json!([2]));
-        Ok(())
-    });
-}
-
 /// The response, and the data of each message.
 async fn admin_page(cluster: &Cluster, request: Value) -> Result<(Value, Vec<String>)> {
     let response = cluster.api(2).post("/admin/tail", &request).await?.expect(200)?.json()?;

@@ -99,11 +99,14 @@ fn a_manual_restore_reuses_no_offset() {
     for (wal, is_finalized) in [(Wal::Files, true), (Wal::Objects, true), (Wal::Objects, false)] {
         scenario_on(wal, async |cluster| {
             if !is_finalized {
-                cluster.fail_point(1, "raft.bootstrap.v15", "error");
+                cluster.act_as_release(1, 22);
             }
             cluster.start(1).await;
             create_streams(cluster, 1).await?;
             cluster.stop(1).await;
+            if !is_finalized {
+                cluster.act_as_release(1, 22);
+            }
             cluster.start(1).await;
             let offsets = copy_and_go_on(cluster, 1).await?;
             cluster.destroy();

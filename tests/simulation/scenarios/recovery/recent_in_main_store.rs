@@ -48,23 +48,6 @@ fn on_a_directory_changes_need_only_the_wal_to_survive_a_restore() {
 }
 
 #[test]
-fn before_finalizing_a_create_waits_for_the_archive() {
-    scenario_on(Wal::Files, async |cluster| {
-        cluster.fail_point(1, "raft.bootstrap.v15", "error");
-        cluster.start(1).await;
-        let client = cluster.client();
-        client.create(url(1, "/first")).await?;
-        cluster.block_archive();
-        client.put(url(1, "/early")).send().await?.expect(503)?;
-        cluster.faults.clear();
-        cluster.parts(1).metadata.finalize_upgrade().await?;
-        sleep_ms(3_000).await;
-        cluster.block_archive();
-        client.put(url(1, "/late")).send().await?.expect(201).map(drop)
-    });
-}
-
-#[test]
 fn a_stop_archives_what_only_the_wal_has() {
     scenario_on(Wal::Files, async |cluster| {
         cluster.start(1).await;

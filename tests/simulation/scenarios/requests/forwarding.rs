@@ -49,9 +49,8 @@ fn is_unknown(response: &Response) -> bool {
 }
 
 #[test]
-fn small_appends_share_one_peer_request_from_version_16() {
+fn small_appends_share_one_peer_request() {
     scenario(async |cluster| {
-        cluster.fail_point(1, "raft.bootstrap.v15", "error");
         start(cluster, 30).await?;
         let cluster = &*cluster;
         let requests_for = async |body: String| {
@@ -64,9 +63,6 @@ fn small_appends_share_one_peer_request_from_version_16() {
             ensure!(counters().uploaded_bytes == before.uploaded_bytes + 20 * body.len() as u64);
             anyhow::Ok(peer_requests(cluster) - requests)
         };
-        ensure!(requests_for("a".into()).await? >= 20, "an earlier release would not understand a batch");
-        cluster.parts(OWNER).metadata.finalize_upgrade().await?;
-        cluster.assert_converged().await;
         ensure!(requests_for("b".repeat(16 << 10)).await? < 10);
         ensure!(requests_for("c".repeat((16 << 10) + 1)).await? >= 20);
         ensure!(cluster.parts(ENTRY).frontend.counters().uploaded_bytes == 0);

@@ -1,6 +1,6 @@
 //! Appends with `If-Match`, through a node that forwards them.
 
-use crate::harness::{BINARY, Cluster, NODES, url};
+use crate::harness::{BINARY, Cluster, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
@@ -94,19 +94,5 @@ fn the_tag_of_a_read_matches_until_the_stream_grows_or_is_created_again() {
             client.delete(&text).send().await?.expect(204)?;
         }
         Ok(())
-    });
-}
-
-#[test]
-fn a_condition_is_not_sent_to_an_owner_that_would_ignore_it() {
-    scenario(async |cluster| {
-        for node in NODES {
-            cluster.fail_point(node, "raft.build.v14", "error");
-        }
-        start(cluster).await?;
-        let refused = post(cluster, "\"other\"", &[], "x").await?.expect(503)?;
-        ensure!(refused.text().contains("without `If-Match`"), "{}", refused.describe());
-        post(cluster, "*", &[], "a").await?.expect(204)?;
-        cluster.expect_content("/s", "first,a").await
     });
 }

@@ -334,8 +334,6 @@ fn node_rejoins_after_a_lost_registration_response() {
 fn known_node_restarts_on_a_full_store() {
     run(async {
         let mut cluster = Cluster::new(27);
-        // With an archive, see `full_store_is_readable_and_can_be_emptied`.
-        cluster.fail_point(1, "raft.bootstrap.v14", "error");
         cluster.start(1).await;
         for path in ["/a", "/b"] {
             cluster.create(1, path).await;
@@ -346,16 +344,14 @@ fn known_node_restarts_on_a_full_store() {
         cluster.faults.one_in(1, Op::Put, "", Fault::Full);
         cluster.start(1).await;
         assert_eq!(cluster.read(1, "/a").await, "kept");
-        let deleted = cluster.follow_retrying(1, http::Method::DELETE, "/a", "").await;
-        assert_eq!(deleted.status, http::StatusCode::NO_CONTENT, "{deleted:?}");
         // The same for the next session of a process.
         let session = || cluster.parts(1).metadata.view().session_of(NodeId(1));
         let first = session().unwrap();
         let evicted = cluster.admin(1, http::Method::DELETE, "/admin/nodes/1", "").await;
         assert_eq!(evicted.status, http::StatusCode::OK, "{evicted:?}");
         until(|| session().is_some_and(|second| second != first)).await;
-        let deleted = cluster.follow_retrying(1, http::Method::DELETE, "/b", "").await;
-        assert_eq!(deleted.status, http::StatusCode::NO_CONTENT, "{deleted:?}");
+        cluster.wait_until_serving(1).await;
+        assert_eq!(cluster.read(1, "/b").await, "kept");
         // A new node has never verified the store.
         let why = refused(&mut cluster, 2).await;
         assert!(matches!(why, NodeError::Store(StoreError::Full(_))), "{why}");

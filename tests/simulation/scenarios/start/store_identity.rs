@@ -52,11 +52,18 @@ fn a_copy_is_refused() {
 }
 
 #[test]
-fn a_copy_is_refused_at_cluster_version_14() {
+fn a_node_on_a_copy_is_refused_before_it_raises_the_cluster() {
     scenario(async |cluster| {
-        cluster.fail_point(1, "raft.bootstrap.v14", "error");
-        cluster.start_three(2).await?;
-        restart_on_a_copy(cluster).await
+        cluster.hold_at_version(14, 3).await;
+        cluster.kill(3);
+        let copy = cluster.copy_store();
+        let before = copy.contents().await;
+
+        cluster.set_store(3, Some(&copy));
+        expect_refused(cluster, 3, COPY).await?;
+        ensure!(copy.contents().await == before, "the node wrote to the copy");
+        ensure!(cluster.parts(1).metadata.view().version() == 14);
+        Ok(())
     });
 }
 

@@ -616,21 +616,15 @@ fn node_that_alone_cannot_write_loses_its_streams() {
     });
 }
 
-/// Every way of judging a store: too few nodes to set one aside, that turned off, a WAL that fails while test writes
-/// succeed, and a cluster version without health reports.
+/// Every way of judging a store: too few nodes to set one aside, that turned off, and a WAL that fails while test
+/// writes succeed.
 #[test]
 fn a_node_that_alone_cannot_write_is_evicted_in_any_cluster() {
-    for (nodes, flags, prefix, fail_point) in [
-        (2, vec![], "", None),
-        (3, vec!["--no-set-aside"], "", None),
-        (3, vec![], "wal/", None),
-        (3, vec![], "", Some("raft.bootstrap.v15")),
-    ] {
+    for (nodes, flags, prefix) in [(2, vec![], ""), (3, vec!["--no-set-aside"], ""), (3, vec![], "wal/")] {
         run(async {
-            let case = format!("{nodes} nodes, {flags:?}, {prefix:?}, {fail_point:?}");
+            let case = format!("{nodes} nodes, {flags:?}, {prefix:?}");
             let mut cluster = Cluster::new(35);
             cluster.flags = flags;
-            fail_point.inspect(|name| cluster.fail_point(1, name, "error"));
             for node in 1..=nodes {
                 cluster.start(node).await;
             }

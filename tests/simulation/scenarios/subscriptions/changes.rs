@@ -368,22 +368,3 @@ fn cors_allows_patch_and_streams_refuse_it() {
         cluster.expect_content("/a", "first,").await
     });
 }
-
-#[test]
-fn a_change_is_refused_until_the_upgrade_is_finalized() {
-    scenario(async |cluster| {
-        cluster.fail_point(1, "raft.bootstrap.v15", "error");
-        start(cluster, 3, &worker("/old")).await?;
-        let before = stored(cluster);
-
-        let refusal = send(cluster, 2, "PATCH", &move_to(&worker("/new"))).await?.expect(409)?.text();
-        for expected in ["not-finalized", "cluster version 21", "headwater upgrade finalize"] {
-            ensure!(refusal.contains(expected), "{refusal}");
-        }
-        assert_eq!(stored(cluster), before);
-
-        cluster.command(1, &["upgrade", "finalize"]).await?;
-        patch(cluster, 2, &move_to(&worker("/new"))).await?;
-        expect_moved(cluster, 3).await
-    });
-}

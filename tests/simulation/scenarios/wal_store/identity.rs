@@ -24,18 +24,19 @@ async fn roll_back(objects: &InMemory, earlier: &InMemory) -> Result<()> {
 }
 
 #[test]
-fn the_flag_is_refused_until_the_upgrade_is_finalized() {
+fn the_flag_works_on_data_of_a_version_without_wal_stores() {
     on_format(Wal::Objects, async |cluster, _| {
-        cluster.fail_point(1, "raft.bootstrap.v15", "error");
         cluster.wal_store = None;
-        cluster.start_three(2).await?;
-        cluster.kill(3);
+        cluster.hold_at_version(15, 1).await;
+        cluster.kill(1);
+
         cluster.wal_store = Some(WAL);
-        expect_refused(cluster, 3, "headwater upgrade finalize").await?;
-        cluster.wal_store = None;
-        cluster.restart(3).await?;
-        cluster.parts(1).metadata.finalize_upgrade().await?;
-        super::restart_with(cluster, 3, Some(WAL)).await
+        cluster.restart(1).await?;
+        ensure!(cluster.parts(1).metadata.view().wal_store(session_of(cluster, 1)?).is_some());
+        cluster.open_stream("/a").await?;
+        cluster.kill(1);
+        cluster.restart(1).await?;
+        cluster.expect_content("/a", "first,").await
     });
 }
 

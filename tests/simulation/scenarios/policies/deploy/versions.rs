@@ -5,7 +5,7 @@ use crate::harness::operator::{expect_on, start};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
 use headwater_harness::prebuilt;
-use headwater_node_metadata::sha256;
+use headwater_node_metadata::{Command, Digest, sha256};
 use serde_json::Value;
 
 fn rules(version: u32) -> String {
@@ -73,19 +73,46 @@ fn the_log_tells_configurations_apart() {
 #[test]
 fn the_log_says_that_it_lacks_configurations_from_before_version_21() {
     scenario(async |cluster| {
-        cluster.fail_point(1, "raft.bootstrap.v15", "error");
-        start(cluster, 1).await?;
-        deploy(cluster, 1, "--on-failure fallback").await?;
-        deploy(cluster, 2, "--on-failure fallback").await?;
-        assert_eq!(log(cluster, 1).await?, ["unknown activated".to_owned(), row(2, "activated")]);
+        cluster.hold_at_version(15, 1).await;
+        let component = headwater_node_policy::shipped::get("rules").context("no such policy")?;
+        let digest = cluster.activate(1, "rules", component).await;
+        cluster
+            .parts(1)
+            .metadata
+            .propose(Command::ActivatePolicy { policy: Digest::BUILTIN, after: None })
+            .await?;
+        cluster.parts(1).metadata.propose(Command::ActivatePolicy { policy: digest, after: None }).await?;
+        cluster.let_go().await;
 
-        cluster.command(1, &["upgrade", "finalize"]).await?;
         deploy(cluster, 3, "--on-failure fallback").await?;
         policy(cluster, "rollback").await?;
         let partial = log(cluster, 1).await?;
         assert_eq!(partial[0], "unknown activated");
         assert_eq!(partial[2..], [row(3, "activated"), row(3, "rolled back")]);
         expect_on(cluster, 1, "policy log", 0, &["no record of some configurations"]).await?;
+        Ok(())
+    });
+}
+
+#[test]
+fn rollbacks_keep_the_configurations_that_they_replace() {
+    scenario(async |cluster| {
+        start(cluster, 2).await?;
+        for version in [1, 2, 3, 4] {
+            deploy(cluster, version, "--on-failure refuse").await?;
+        }
+        policy(cluster, "rollback").await?;
+        policy(cluster, "rollback").await?;
+        deploy(cluster, 5, "--on-failure refuse").await?;
+        cluster.rebuild().await?;
+
+        for version in 1..=5 {
+            let digest = row(version, "");
+            let config = cluster.command(1, &["policy", "config", digest.trim()]).await?;
+            assert_eq!(config.trim_end(), rules(version));
+        }
+        expect_on(cluster, 1, "policy config abcdef", 1, &["keeps no configuration `abcdef`"]).await?;
+        cluster.api(1).get("/admin/policies/rules/component?config=abcdef").await?.expect(404)?;
         Ok(())
     });
 }
@@ -107,9 +134,7 @@ fn pull_prints_the_command_that_deploys_what_it_saved() {
         ensure!(!notes.contains("saved no configuration"), "{notes}");
 
         policy(cluster, "rollback").await?;
-        let (unconfigured, notes) = pull(cluster, "edge").await?;
-        assert_eq!(unconfigured, "deploy edge.wasm --name edge");
-        ensure!(notes.contains("saved no configuration") && notes.contains("A rollback discards"), "{notes}");
+        assert_eq!(pull(cluster, "edge").await?.0, configured);
 
         policy(cluster, &configured).await?;
         let settings = &cluster.api(1).policies().await?["settings"];
@@ -119,7 +144,7 @@ fn pull_prints_the_command_that_deploys_what_it_saved() {
         policy(cluster, "push builtin:highest-id --name other").await?;
         policy(cluster, "push builtin:rendezvous --name edge").await?;
         let (_, notes) = pull(cluster, "other").await?;
-        ensure!(!notes.contains("/dev/null"), "{notes}");
+        ensure!(notes.contains("saved no configuration") && !notes.contains("/dev/null"), "{notes}");
         cluster.write_operator_file("edge.wasm", prebuilt("rendezvous")?)?;
         assert_eq!(pull(cluster, "edge").await?.0, "deploy edge.wasm --name edge --config /dev/null");
         Ok(())
