@@ -307,8 +307,7 @@ pub fn has_zones(view: &View) -> bool {
 
 /// Whether both views have the same policy and settings, and their nodes the same slots and labels.
 pub(super) fn is_unchanged(active: &View, next: &View) -> bool {
-    active.active_policy().policy == next.active_policy().policy
-        && active.policy_settings() == next.policy_settings()
+    active.is_active(next.active_policy().policy, next.policy_settings())
         && active
             .nodes()
             .zip(next.nodes())
