@@ -197,7 +197,9 @@ fn swaps_under_load_fail_no_request() {
         // Concurrent activations of different policies. Those that lose get 409.
         let all_at_once = (0..swaps).map(|turn| {
             let (admin, policy) = (cluster.api(1 + turn % 3), &digests[usize::from(turn % 2 == 0)]);
-            async move { admin.post("/admin/policies/activate", &json!({ "digest": policy })).await }
+            async move {
+                admin.post("/admin/policies/activate", &json!({ "digest": policy, "check": false })).await
+            }
         });
         for response in join_all(all_at_once).await {
             let response = response?;
