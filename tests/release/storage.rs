@@ -6,6 +6,7 @@ use crate::transcript::Replay;
 use anyhow::{Result, ensure};
 use headwater_node_metadata::Digest;
 use headwater_node_server::config::WalForm;
+use std::time::Duration;
 
 test_releases!([until_7075317b, r2e83b061, b79ebaf6]: recovers_a_node_with_a_file_wal);
 test_releases!(since_089f542: recovers_a_node_with_an_object_wal);
@@ -66,5 +67,8 @@ async fn recovers_idle_streams_old_runs_and_layered_checkpoints(release: Release
 }
 
 async fn keeps_a_node_set_aside_and_a_policy_on_probation(release: Release) -> Result<()> {
-    recover(release, "set-aside", WalForm::Files).await
+    let sandbox = Sandbox::restore(release, "set-aside").await?;
+    // Its dead learners block the step to version 22 until the leader drops them, after 12 times this.
+    let server = sandbox.serve(1, |config| config.cluster.evict_after = Duration::from_secs(2)).await?;
+    Replay { sandbox: &sandbox, server: Some(&server), volatile: VOLATILE }.run("set-aside").await
 }

@@ -138,13 +138,14 @@ fn obstacle(status: &UpgradeStatus, process: &NodeVersions) -> Option<(String, S
         Err(_) if status.version < V15 => (
             "is unreachable",
             format!(
-                "start it with `headwater serve --node-id {node}` and its other flags, on an empty --data directory if \
-                 its own is lost"
+                "start node {node} with `headwater serve --node-id {node}` and its other flags, on an empty --data \
+                 directory if its own is lost"
             ),
         ),
-        Err(_) => {
-            ("is unreachable", format!("start it, or run `headwater remove {node}` if it is gone for good"))
-        }
+        Err(_) => (
+            "is unreachable",
+            format!("start node {node}, or run `headwater remove {node}` if it is gone for good"),
+        ),
     };
     Some((format!("node {node} {cause}"), remedy))
 }
