@@ -170,8 +170,14 @@ impl Inner {
     /// Makes the recovery start new offset lineages if the WAL was read from another server than it was written to.
     async fn record_server(&self, store: &Store, session: Session) -> Result<(), RecoverError> {
         let view = self.log.view();
-        let server = store.wal_server().await?;
         let written = view.wal_server(session);
+        // A session from before cluster version 17 has recorded neither, which is no sign of a failover. Later ones
+        // declare a lease bound as they register.
+        if written.is_none() && view.lease_bound(session).is_none() {
+            return Ok(());
+        }
+
+        let server = store.wal_server().await?;
         // Below version 17 no session recorded its server, so the lack of one is no sign of a failover.
         if server.is_some() && written.is_none() && has_only_streams_before_v17(&view, session) {
             return Ok(());
