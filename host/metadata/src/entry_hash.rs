@@ -103,10 +103,11 @@ impl EntryHash<Session> for Retired {
             progress,
             lost,
             unexplained,
+            added,
         } = self;
         let mut sums = hash_progress(*session, progress);
         let log = (nonce, wal, lost, unexplained);
-        let record = (session, why, disowned, recovered, retired_index, log, lock, evict_after);
+        let record = (session, why, disowned, recovered, retired_index, log, lock, evict_after, added);
         sums.fencing.add(hash("retired", &record));
         sums
     }

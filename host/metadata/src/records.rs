@@ -148,6 +148,20 @@ pub struct Retired {
     pub lost: Vec<StreamId>,
     /// Its WAL has records that the state cannot account for.
     pub unexplained: bool,
+    /// Fields added after version 22.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub added: RetiredExtension,
+}
+
+extension! {
+    /// Fields added after version 22.
+    #[derive(Eq)]
+    pub struct RetiredExtension {
+        /// The leader evicted it for missed heartbeats, and it had not begun to shut down.
+        1 => pub crashed: bool,
+        /// When it was recovered after a crash, by the proposer's wall clock. An eviction has no time.
+        2 => pub recovered_ms: Option<u64>,
+    }
 }
 
 impl Retired {

@@ -27,6 +27,15 @@ impl State {
         self.removed.get(&node).is_some()
     }
 
+    /// When the node's streams were recovered after a crash, unless it has returned or was removed.
+    pub fn crash_recovered_ms(&self, node: NodeId) -> Option<u64> {
+        if self.is_removed(node) {
+            return None;
+        }
+        let latest = Session { node, epoch: self.node(node)?.highest };
+        self.retired(latest)?.added.recovered_ms
+    }
+
     /// Lets a removed node join and register again.
     pub(crate) fn readmit(&mut self, node: NodeId) {
         self.removed.remove(&node);
@@ -35,10 +44,7 @@ impl State {
     /// Whether the record of an ended session may be dropped. A node's latest session is kept, because its
     /// process may continue under a new epoch and needs to know why the session ended.
     pub fn is_prunable(&self, ended: &Retired) -> bool {
-        self.version() >= V15
-            && ended.recovered
-            && !self.keeps_log(ended)
-            && self.has_successor(ended.session)
+        ended.recovered && !self.keeps_log(ended) && self.has_successor(ended.session)
     }
 
     /// Whether the session has no record and can never register. It was pruned, or it never registered.

@@ -6,16 +6,17 @@
 use crate::access::{Token, TokenId, UrlKey};
 use crate::addresses::Addresses;
 use crate::archive::ArchiveFloor;
-use crate::audit::AuditedSettings;
+use crate::audit::{AuditedSettings, RolledBackActivation};
 use crate::auto_rebalance::AutoRebalance;
 use crate::closing::{Closing, is_unattended};
 use crate::command::Piece;
 use crate::contents::{Dropping, RunTotals};
-use crate::decision::{Deployment, Groups, History};
+use crate::decision::{Deployment, Forced, Groups, History};
 use crate::defaults::{DefaultTtl, Defaults};
 use crate::digest::{Digests, Sum, Sums, Table};
 use crate::entry_hash::hash_scalars;
 use crate::erasure::{Mark, RemnantKey, RemnantRow, Schedule, has_trimmed_run};
+use crate::flags::Flags;
 use crate::health::{Health, LeaseBound};
 use crate::labels::OverriddenLabels;
 use crate::model::*;
@@ -54,6 +55,8 @@ pub struct State {
     pub(crate) deployment: Deployment,
     /// The node that may open each stream under the current constraints.
     pub(crate) approvals: Table<StreamId, NodeId>,
+    /// The forced transfers under the current constraints. From cluster version 23.
+    pub(crate) forced: Table<StreamId, Forced>,
     pub(crate) history: History,
     pub(crate) groups: Groups,
     pub(crate) streams: StreamTable,
@@ -73,11 +76,15 @@ pub struct State {
     pub(crate) doubts: Table<StreamId, Doubt>,
     pub(crate) health: Table<NodeId, Health>,
     pub(crate) overridden_labels: Table<NodeId, OverriddenLabels>,
+    /// Of the nodes that have no session. From cluster version 23.
+    pub(crate) last_flags: Table<NodeId, Flags>,
     pub(crate) lease_bounds: Table<Session, LeaseBound>,
     pub(crate) policies: Table<Digest, Policy>,
     pub(crate) audit: Table<u64, Audit>,
     /// By the number of the entry in `audit`.
     pub(crate) audited_settings: Table<u64, AuditedSettings>,
+    /// By the number of the rollback in `audit`.
+    pub(crate) rolled_back: Table<u64, RolledBackActivation>,
     pub(crate) unlinked: Layer<ObjectKey, ()>,
     /// Unreferenced bytes in objects that still contain live data.
     pub(crate) dead: Layer<ObjectKey, u64>,
@@ -196,6 +203,7 @@ impl State {
             active: Active::default(),
             deployment: Deployment::default(),
             approvals: Table::new(),
+            forced: Table::new(),
             history: History::new(),
             groups: Groups::new(),
             streams: StreamTable::default(),
@@ -213,10 +221,12 @@ impl State {
             doubts: Table::new(),
             health: Table::new(),
             overridden_labels: Table::new(),
+            last_flags: Table::new(),
             lease_bounds: Table::new(),
             policies: Table::new(),
             audit: Table::new(),
             audited_settings: Table::new(),
+            rolled_back: Table::new(),
             unlinked: Layer::new(),
             dead: Layer::new(),
             unchecked: Layer::new(),
@@ -259,6 +269,7 @@ impl State {
         sums.add(self.discarded.sums());
         sums.add(self.dropping.sums());
         sums.add(self.approvals.sums());
+        sums.add(self.forced.sums());
         sums.add(self.history.events.sums());
         sums.add(self.groups.members.sums());
         sums.add(self.ambiguous.sums());
@@ -272,10 +283,12 @@ impl State {
         sums.add(self.doubts.sums());
         sums.add(self.health.sums());
         sums.add(self.overridden_labels.sums());
+        sums.add(self.last_flags.sums());
         sums.add(self.lease_bounds.sums());
         sums.add(self.policies.sums());
         sums.add(self.audit.sums());
         sums.add(self.audited_settings.sums());
+        sums.add(self.rolled_back.sums());
         sums.add(self.unlinked.sums());
         sums.add(self.dead.sums());
         sums.add(self.unchecked.sums());
@@ -458,6 +471,7 @@ impl State {
         self.derived.damaged.remove(&id);
         self.ambiguous.remove(&id);
         self.approvals.remove(&id);
+        self.forced.remove(&id);
         self.history.remove(id);
         self.groups.remove(id);
         self.derived.transferring(id, stream.transfer, None);

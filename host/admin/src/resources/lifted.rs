@@ -4,6 +4,7 @@ use super::rehearsal::{compare, known_requests};
 use crate::{AdminState, Problem};
 use headwater_node_admin_api::policies::ActivePolicy;
 use headwater_node_admin_api::rehearsal::SampleCursor;
+use headwater_node_admin_api::stream_groups;
 use headwater_node_metadata::View;
 use headwater_node_policy::ClassFilter;
 use headwater_node_rehearsal::{self as rehearsal, Findings};
@@ -26,7 +27,10 @@ pub(crate) async fn report(state: &AdminState, before: &View, active: &mut Activ
             if findings.iter().any(|it| it.remaining > 0) {
                 active.warnings.push("time ran out, so the change may have lifted more rules".to_owned());
             }
-            active.lifted = findings.iter().flat_map(|it| &it.lifted).map(|line| in_the_past(line)).collect();
+            for found in findings {
+                let lines = [found.lifted, stream_groups::lifted(&found.stream_groups)].concat();
+                active.lifted.extend(lines.iter().map(|line| in_the_past(line)));
+            }
         }
         Some(Err(_)) | None => {
             active.warnings.push("cannot tell which rules the change has lifted".to_owned())
@@ -47,8 +51,10 @@ async fn find(state: &AdminState, before: &View) -> Result<[Findings; 2], Proble
         });
     let requests = requests.await?.map_err(|error| Problem::conflict(error.to_string()))?;
 
-    let streams = compare(state, before, &after, COMPARISON_TIME, rehearsal::lifted_constraints).await?;
-    Ok([requests, streams])
+    let streams = compare(state, before, &after, COMPARISON_TIME, |policies, before, after, has_time| {
+        rehearsal::lifted_constraints(policies, before, after, &|_| true, has_time)
+    });
+    Ok([requests, streams.await?])
 }
 
 /// A rehearsal speaks of the rules as active, but these have been replaced.

@@ -61,8 +61,8 @@ pub(crate) async fn run(
         note!("saved no configuration, because the policy runs without one");
     } else if config_file.is_none() {
         note!(
-            "saved no configuration, because the cluster has none for this policy. A rollback discards the one \
-             that it replaces, so if the policy needs one, pass your own file as --config"
+            "saved no configuration, because the cluster keeps none for this policy. If it needs one, pass your \
+             own file as --config"
         );
     }
 

@@ -108,6 +108,9 @@ impl Apply<'_> {
         if let Some(mut retired) = self.state.retired(session).cloned() {
             retired.recovered = true;
             retired.progress.last = None;
+            if retired.added.crashed {
+                retired.added.recovered_ms = Some(self.at_ms);
+            }
             self.state.put_retired(retired);
         }
     }

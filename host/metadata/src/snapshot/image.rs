@@ -6,14 +6,15 @@ use super::{DecodeError, LoadError, decode_error};
 use crate::access::{Token, TokenId, UrlKey};
 use crate::addresses::Addresses;
 use crate::archive::ArchiveFloor;
-use crate::audit::AuditedSettings;
+use crate::audit::{AuditedSettings, RolledBackActivation};
 use crate::auto_rebalance::AutoRebalance;
-use crate::codec::Encoding;
+use crate::codec::{Encoding, MessagePack, OfVersion, Postcard};
 use crate::contents::Dropping;
-use crate::decision::{Deployment, Event, Member};
+use crate::decision::{Deployment, Event, Forced, Member};
 use crate::defaults::{DefaultTtl, Defaults};
 use crate::erasure::Schedule;
 use crate::extension::{extension, is_default};
+use crate::flags::Flags;
 use crate::health::{Health, LeaseBound};
 use crate::labels::OverriddenLabels;
 use crate::model::*;
@@ -54,6 +55,7 @@ pub(crate) fn encode(state: &State, out: Vec<u8>) -> Vec<u8> {
             ambiguous: state.ambiguous.map().keys().copied().collect(),
             deployment: state.deployment.clone(),
             approvals: state.approvals.map().clone().into_iter().collect(),
+            forced: state.forced.map().clone().into_iter().collect(),
             history: state.history.events.map().clone().into_iter().collect(),
             groups: state.groups.members.map().clone().into_iter().collect(),
             removed: state.removed.map().clone().into_iter().collect(),
@@ -74,6 +76,7 @@ pub(crate) fn encode(state: &State, out: Vec<u8>) -> Vec<u8> {
             wal_servers: state.wal_servers.map().clone().into_iter().collect(),
             health: state.health.map().clone().into_iter().collect(),
             overridden_labels: state.overridden_labels.map().clone().into_iter().collect(),
+            last_flags: state.last_flags.map().clone().into_iter().collect(),
             lease_bounds: state.lease_bounds.map().clone().into_iter().collect(),
             doubts: state.doubts.map().clone().into_iter().collect(),
             quotas: state.quotas.map().clone().into_iter().collect(),
@@ -82,10 +85,11 @@ pub(crate) fn encode(state: &State, out: Vec<u8>) -> Vec<u8> {
             archive_snapshot_ms: state.archive_snapshot_ms,
             original_settings: state.original_settings.map().clone().into_iter().collect(),
             audited_settings: state.audited_settings.map().clone().into_iter().collect(),
+            rolled_back: state.rolled_back.map().clone().into_iter().collect(),
         },
     };
 
-    Encoding::of(state.version).append(&image, out)
+    OfVersion(state.version).append(&image, out)
 }
 
 /// Decodes an image. If there is a sink, a large state is flushed to it as it grows.
@@ -98,8 +102,8 @@ pub(super) fn decode(
     let mut state = State { version, index, ..State::new() };
     state.storage.sink = sink;
     match version {
-        V14 => restore(state, parse::<V14>(version, bytes)?),
-        _ => restore(state, parse::<V15>(version, bytes)?),
+        V14 => restore(state, parse::<V14>(Postcard, version, bytes)?),
+        _ => restore(state, parse::<V15>(MessagePack, version, bytes)?),
     }
 }
 
@@ -110,10 +114,11 @@ pub(crate) fn decode_small(version: u32, index: u64, bytes: &[u8]) -> Result<Sta
 
 /// Takes `bytes` by value, so that they are freed before the state is built.
 fn parse<const FORMAT: u32>(
+    encoding: impl Encoding,
     version: u32,
     bytes: impl AsRef<[u8]>,
 ) -> Result<OwnedImage<FORMAT>, DecodeError> {
-    Encoding::of(version).decode(bytes.as_ref()).map_err(|error| decode_error(version, error))
+    encoding.decode(bytes.as_ref()).map_err(|error| decode_error(version, error))
 }
 
 fn restore<const FORMAT: u32>(mut state: State, image: OwnedImage<FORMAT>) -> Result<State, LoadError> {
@@ -123,6 +128,7 @@ fn restore<const FORMAT: u32>(mut state: State, image: OwnedImage<FORMAT>) -> Re
     state.ambiguous = image.added.ambiguous.into_iter().map(|id| (id, ())).collect();
     state.deployment = image.added.deployment;
     state.approvals = image.added.approvals.into_iter().collect();
+    state.forced = image.added.forced.into_iter().collect();
     for (stream, events) in image.added.history {
         state.history.insert(stream, events);
     }
@@ -141,6 +147,7 @@ fn restore<const FORMAT: u32>(mut state: State, image: OwnedImage<FORMAT>) -> Re
     state.policies = image.policies.into_iter().map(|policy| (policy.digest, policy)).collect();
     state.audit = image.audit.into_iter().collect();
     state.audited_settings = image.added.audited_settings.into_iter().collect();
+    state.rolled_back = image.added.rolled_back.into_iter().collect();
     state.unlinked = image.unlinked.into_iter().map(|object| (object, ())).collect();
     state.loads = image.loads.into_iter().collect();
 
@@ -179,6 +186,7 @@ fn restore<const FORMAT: u32>(mut state: State, image: OwnedImage<FORMAT>) -> Re
     state.wal_servers = image.added.wal_servers.into_iter().collect();
     state.health = image.added.health.into_iter().collect();
     state.overridden_labels = image.added.overridden_labels.into_iter().collect();
+    state.last_flags = image.added.last_flags.into_iter().collect();
     state.lease_bounds = image.added.lease_bounds.into_iter().collect();
     state.doubts = image.added.doubts.into_iter().collect();
     state.quotas = image.added.quotas.into_iter().collect();
@@ -272,5 +280,8 @@ extension! {
         36 => audited_settings: Vec<(u64, AuditedSettings)>,
         37 => first_lineage_since_restore: Option<StreamId>,
         38 => backup_runs: Vec<(u64, LastRun)>,
+        41 => forced: Vec<(StreamId, Forced)>,
+        42 => last_flags: Vec<(NodeId, Flags)>,
+        44 => rolled_back: Vec<(u64, RolledBackActivation)>,
     }
 }

@@ -19,6 +19,7 @@ pub(crate) fn check(state: &State) {
     sums.add(state.discarded.recomputed());
     sums.add(state.dropping.recomputed());
     sums.add(state.approvals.recomputed());
+    sums.add(state.forced.recomputed());
     sums.add(state.history.events.recomputed());
     sums.add(state.groups.members.recomputed());
     sums.add(state.ambiguous.recomputed());
@@ -32,10 +33,12 @@ pub(crate) fn check(state: &State) {
     sums.add(state.doubts.recomputed());
     sums.add(state.health.recomputed());
     sums.add(state.overridden_labels.recomputed());
+    sums.add(state.last_flags.recomputed());
     sums.add(state.lease_bounds.recomputed());
     sums.add(state.policies.recomputed());
     sums.add(state.audit.recomputed());
     sums.add(state.audited_settings.recomputed());
+    sums.add(state.rolled_back.recomputed());
     sums.add(state.unlinked.recount().sums);
     sums.add(state.dead.recount().sums);
     sums.add(state.unchecked.recount().sums);

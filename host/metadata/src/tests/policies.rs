@@ -104,6 +104,25 @@ fn settings_leave_the_audit_trail_with_their_entries() {
 }
 
 #[test]
+fn the_last_rollbacks_keep_their_configurations_from_version_23() {
+    let kept_after_rollbacks = |version| {
+        let mut cluster = configured_in_turn(version, (1..=20).map(|number| number.to_string()));
+        for _ in 0..18 {
+            let Active { policy, index, .. } = *cluster.state.active_policy();
+            applied(cluster.propose(session(1, 100), Command::RollBackPolicy { policy, index, faults: 0 }));
+        }
+        invariants::check(&cluster.state);
+
+        let state = snapshot::decode(&snapshot::encode(&cluster.state)).unwrap();
+        let kept = state.kept_activations();
+        Vec::from_iter(kept.iter().filter_map(|(_, settings)| settings.config.text().parse::<u32>().ok()))
+    };
+
+    assert_eq!(kept_after_rollbacks(version::V22), [2, 1]);
+    assert_eq!(kept_after_rollbacks(version::V23), Vec::from_iter((2..=18).chain([1])));
+}
+
+#[test]
 fn a_policy_in_use_is_not_removed() {
     let mut cluster = Cluster::of(1);
     let one = session(1, 100);

@@ -55,6 +55,25 @@ fn removed_node_needs_readmission_and_new_epoch() {
 }
 
 #[test]
+fn a_crash_is_recorded_from_version_23_unless_the_node_was_shutting_down() {
+    for (version, is_leaving, is_recorded) in
+        [(version::V22, false, false), (version::V23, true, false), (version::V23, false, true)]
+    {
+        let mut cluster = Cluster::at_version(version);
+        let node = session(7, 100);
+        applied(cluster.register(registration(7, 100)));
+        if is_leaving {
+            applied(cluster.propose(node, Command::Leave));
+        }
+        cluster.entry(&Entry::Silent(node));
+        applied(cluster.recover(session(1, 100), node, vec![], true));
+
+        let state = snapshot::decode(&snapshot::encode(&cluster.state)).unwrap();
+        assert_eq!(state.crash_recovered_ms(node.node).is_some(), is_recorded, "{version} {is_leaving}");
+    }
+}
+
+#[test]
 fn a_pruned_session_stays_fenced() {
     let mut cluster = upgraded(2);
     let one = session(1, 100);

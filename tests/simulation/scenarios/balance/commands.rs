@@ -1,11 +1,12 @@
 //! The commands that explain and correct placement under a `require` rule.
 
 use super::GPU_RULE;
-use crate::harness::operator::{expect_on, placed_stream, start, start_with};
+use crate::harness::operator::{expect_on, placed_stream, start, start_with, start_with_slots};
 use crate::harness::{Cluster, url};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use headwater_harness::eventually;
+use serde_json::json;
 
 /// Labels a node `kind=gpu`, and activates a rule that requires this label below `/gpu/`.
 async fn require_gpu(cluster: &Cluster, node: &str) -> Result<()> {
@@ -19,6 +20,34 @@ async fn require_gpu(cluster: &Cluster, node: &str) -> Result<()> {
 /// Runs a command against node 2, and checks its exit code and output.
 async fn expect(cluster: &Cluster, line: &str, code: u8, texts: &[&str]) -> Result<()> {
     expect_on(cluster, 2, line, code, texts).await.map(drop)
+}
+
+#[test]
+fn a_rebalance_runs_the_plan_of_a_dry_run_or_nothing() {
+    scenario(async |cluster| {
+        start_with_slots(cluster, &[1, 0]).await?;
+        for number in 0..8 {
+            placed_stream(cluster, 1, &format!("/s/{number}")).await?;
+        }
+        cluster.command(1, &["slots", "2", "1"]).await?;
+        let rebalance = async |node, body| cluster.api(node).post("/admin/rebalance", &body).await;
+        let dry_run = async || rebalance(1, json!({ "dry_run": true })).await?.expect(200)?.json();
+
+        let before_slots = dry_run().await?;
+        cluster.command(1, &["slots", "2", "3"]).await?;
+        rebalance(1, json!({ "plan": before_slots["id"] })).await?.expect(409)?;
+
+        let before_transfer = dry_run().await?;
+        let stream = before_transfer["moves"][0]["stream"].as_str().unwrap();
+        cluster.command(1, &["transfer", stream, "--to", "2", "--wait"]).await?;
+        rebalance(1, json!({ "plan": before_transfer["id"] })).await?.expect(409)?;
+
+        // A load balancer may send the confirmation to another node.
+        let shown = dry_run().await?;
+        let started = rebalance(2, json!({ "plan": shown["id"] })).await?.expect(202)?.json()?;
+        ensure!(started["moves"] == shown["moves"] && started["planned"] == 5, "{started}");
+        Ok(())
+    });
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::mistakes::push_probe;
 use crate::harness::operator::{expect_on, placed_stream, start};
-use crate::harness::{Cluster, url};
+use crate::harness::{Cluster, sleep_ms, url};
 use crate::scenarios::scenario;
 use anyhow::{Result, ensure};
 use headwater_harness::eventually;
@@ -18,7 +18,9 @@ async fn start_after(cluster: &mut Cluster, policy: &str, configs: &[&str]) -> R
     cluster.command(1, &["label", "2", "region=eu"]).await?;
     cluster.command(1, &["policy", "push", "builtin:rules", "--name", "rules"]).await?;
     push_probe(cluster).await?;
-    placed_stream(cluster, 1, "/audit/a").await?;
+    for stream in ["/audit/a", "/trap"] {
+        placed_stream(cluster, 1, stream).await?;
+    }
 
     for config in configs {
         cluster.write_operator_file("config", *config)?;
@@ -88,6 +90,8 @@ fn no_rollback_is_advised_while_the_permitted_node_is_draining() {
 fn failure_after(configs: &[&str], helps: bool) {
     scenario(async |cluster| {
         start_after(cluster, "probe", configs).await?;
+        // A node attributes failures to an activation only after its routing has switched.
+        sleep_ms(3_000).await;
         cluster.client().head(url(2, "/trap")).send().await?;
         expect_advice(cluster, "policy_failing", helps).await
     });
