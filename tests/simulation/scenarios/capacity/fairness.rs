@@ -169,6 +169,9 @@ fn a_full_owner_makes_room_for_a_reader_of_another_node() {
         while !String::from_utf8_lossy(&events).contains("data:next") {
             events.extend(reader.chunk().await?);
         }
+
+        // The relay sends its next read.
+        sleep_ms(100).await;
         assert_eq!(live_readers(cluster, OWNER), 6);
         Ok(())
     });

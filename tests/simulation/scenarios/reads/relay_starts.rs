@@ -125,15 +125,18 @@ fn a_stream_that_is_newer_than_the_view_is_relayed() {
 fn a_start_that_is_trimmed_away_is_found_again() {
     scenario(async |cluster| {
         start(cluster).await?;
-        let trim = async {
-            let request = json!({ "before": tail(cluster).await? });
-            cluster.append(OWNER, "/a", "four\n").await;
-            cluster.api(OWNER).post("/admin/streams/a/trim", &request).await?.expect(200).map(drop)
-        };
+        let request = json!({ "before": tail(cluster).await? });
+        cluster.append(OWNER, "/a", "four\n").await;
+
+        // The relay's first read must arrive after the trim.
+        cluster.world.delay(&machine(RELAY), &machine(OWNER), Duration::from_millis(400));
+        let api = cluster.api(OWNER);
+        let trim = async { api.post("/admin/streams/a/trim", &request).await?.expect(200).map(drop) };
 
         let reader = connect_during(cluster, trim).await?;
+        expect_relayed(cluster, reader, "four\n").await?;
         assert_eq!(repeats(cluster), 1);
-        expect_relayed(cluster, reader, "four\n").await
+        Ok(())
     });
 }
 
