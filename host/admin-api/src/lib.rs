@@ -39,6 +39,7 @@ mod schema;
 pub mod shadow;
 pub mod shipped;
 pub mod simulation;
+pub mod stream_groups;
 pub mod streams;
 mod string_enum;
 pub mod subscriptions;

@@ -23,8 +23,12 @@ pub struct Node {
     pub named_addresses: BTreeMap<String, String>,
     /// Placement weight.
     pub slots: u32,
+    /// The `--slots` of its process, or else of its last one. Null if that is unknown.
+    pub own_slots: Option<u32>,
     /// Labels, which are visible to policies.
     pub labels: BTreeMap<String, String>,
+    /// The `--label` flags of its process, or else of its last one. Null if they are unknown.
+    pub own_labels: Option<BTreeMap<String, String>>,
     /// Whether an operator requested a drain.
     pub draining: bool,
     /// Membership state.

@@ -1,6 +1,6 @@
 //! Places a sample of streams after a change of a node's slots or labels.
 //!
-//! Such a change moves no open stream, so each is tried as it would be placed after its next release.
+//! Each stream is tried as it would be placed after its next release.
 
 use super::layout::Layout;
 use super::outages::report_decision;

@@ -1,5 +1,6 @@
 //! Lists, updates, drains and evicts nodes.
 
+use crate::audit::Audit;
 use crate::body::Json;
 use crate::diagnosis::is_stale;
 use crate::extract::{LocalNode, Query, TargetNode};
@@ -74,6 +75,7 @@ pub(crate) async fn get(
 )]
 pub(crate) async fn update(
     LocalNode(state): LocalNode,
+    audit: Audit,
     TargetNode(id): TargetNode,
     Json(UpdateNodeRequest { slots, labels, draining }): Json<UpdateNodeRequest>,
 ) -> Result<Json<Node>, Problem> {
@@ -85,6 +87,7 @@ pub(crate) async fn update(
     propose(&state, Command::SetNode { node: id, slots, labels, draining }).await?;
     let mut view = state.metadata.view();
     if draining == Some(false) {
+        audit.note("no longer draining");
         // Cancelling a drain also cancels its pending transfers.
         movement::cancel(&state.controller, view.leaving(id).collect()).await;
         view = state.metadata.view();
@@ -143,6 +146,8 @@ fn describe(
         address: node.live.as_ref().map(|live| live.info.address.to_string()),
         named_addresses: view.addresses(node.id).cloned().unwrap_or_default(),
         slots: node.slots,
+        own_slots: view.own_slots(node),
+        own_labels: view.own_labels(node),
         labels: (*node.labels).clone(),
         draining: node.draining,
         set_aside: view.set_aside(node.id).map(set_aside::describe),

@@ -46,8 +46,8 @@ pub(crate) struct DevArgs {
     /// node adds 1. With 0, the system chooses free ports.
     #[arg(long, env = PORT_VARIABLE, value_name = "PORT", default_value_t = DEFAULT_PORT)]
     port: u16,
-    /// Slots of each node, in order; the last value applies to the remaining nodes. Used only on first start;
-    /// change them later with `headwater slots`.
+    /// Slots of each node, in order; the last value applies to the remaining nodes. As with `serve`, a changed
+    /// value applies at the next start.
     #[arg(long, env = "HEADWATER_DEV_SLOTS", value_name = "N,N", value_delimiter = ',', default_value = "1")]
     slots: Vec<u32>,
     /// Memory for all nodes together, at least 128MiB for each. `auto` uses the cgroup's limit, or the RAM of a

@@ -30,11 +30,12 @@ pub struct NodeFlags {
     /// writable, in TMPDIR or /tmp.
     #[arg(long, env = "HEADWATER_DATA", value_name = "DIR")]
     pub data: PathBuf,
-    /// Capacity weight, applied when the node first registers. A node with 0 slots is assigned no streams.
+    /// Capacity weight. A node with 0 slots is assigned no streams. A changed value applies at the next start, and an
+    /// unchanged or omitted one never undoes `headwater slots`.
     #[arg(long, env = "HEADWATER_SLOTS", value_name = "N", default_value_t = 1)]
     pub slots: u32,
-    /// Comma-separated labels. Can be repeated. An item without `=` continues the previous value. A new or changed
-    /// label applies at the next start, and an unchanged one never undoes `headwater label`.
+    /// Comma-separated labels. Can be repeated. An item without `=` continues the previous value. A new, changed
+    /// or omitted label applies at the next start, and an unchanged or omitted one never undoes `headwater label`.
     #[arg(long, env = "HEADWATER_LABEL", value_name = "K=V", value_parser = label_list)]
     #[serde(rename = "labels", serialize_with = "as_labels")]
     pub label: Vec<LabelList>,
