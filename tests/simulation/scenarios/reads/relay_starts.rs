@@ -128,10 +128,13 @@ fn a_start_that_is_trimmed_away_is_found_again() {
         let request = json!({ "before": tail(cluster).await? });
         cluster.append(OWNER, "/a", "four\n").await;
 
-        // The relay's first read must arrive after the trim.
-        cluster.world.delay(&machine(RELAY), &machine(OWNER), Duration::from_millis(400));
-        let api = cluster.api(OWNER);
-        let trim = async { api.post("/admin/streams/a/trim", &request).await?.expect(200).map(drop) };
+        // The relay's first read must arrive after the trim, however long that takes.
+        let trim = async {
+            cluster.pause(RELAY);
+            cluster.api(OWNER).post("/admin/streams/a/trim", &request).await?.expect(200)?;
+            cluster.resume(RELAY);
+            Ok(())
+        };
 
         let reader = connect_during(cluster, trim).await?;
         expect_relayed(cluster, reader, "four\n").await?;
