@@ -9,7 +9,7 @@ use headwater_harness::http::Request;
 use headwater_harness::wait::WAIT_TIMEOUT;
 use headwater_harness::{Client, eventually};
 use headwater_node_metadata::NodeId;
-use headwater_node_metadata::codec::{Encoding, OfVersion, Postcard};
+use headwater_node_metadata::codec::Encoding;
 use headwater_node_metadata::version::from_protocol;
 use http_body_util::BodyExt;
 use serde::Deserialize;
@@ -56,7 +56,7 @@ fn unhex(text: &str) -> Result<Vec<u8>> {
 /// Decodes a successful response in either protocol. Also returns the protocol.
 fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<(u8, T)> {
     let (&protocol, message) = body.split_first().context("empty response")?;
-    let encoding = OfVersion(headwater_node_metadata::version::from_protocol(protocol.into()));
+    let encoding = if protocol == 1 { Encoding::Postcard } else { Encoding::MessagePack };
     Ok((protocol, encoding.decode::<Result<T, String>>(message)?.map_err(anyhow::Error::msg)?))
 }
 
@@ -118,34 +118,34 @@ fn stable_part(path: &str, body: &[u8]) -> Result<String> {
         "/forward/balance" => {
             type Sample = (u64, Vec<(u64, String)>);
             type Balance = (Option<(u64, Sample)>, u64, u64, Sample, Option<String>);
-            Postcard.decode::<Balance>(body).map(|_| String::new())?
+            Encoding::Postcard.decode::<Balance>(body).map(|_| String::new())?
         }
         "/forward/report" => {
             type Finding = (String, bool, String, String);
             type Report = (u64, Vec<Finding>, Vec<u64>, [u64; 4], Vec<u64>);
-            let (.., latency_buckets) = Postcard.decode::<Report>(body)?;
+            let (.., latency_buckets) = Encoding::Postcard.decode::<Report>(body)?;
             latency_buckets.len().to_string()
         }
         // The result depends on a marker that the caller had put into the store for a moment.
         "/forward/compare-store" => {
-            let (session, _result) = Postcard.decode::<(Option<(u64, u64)>, u32)>(body)?;
+            let (session, _result) = Encoding::Postcard.decode::<(Option<(u64, u64)>, u32)>(body)?;
             format!("{:?}", session.map(|(node, _epoch)| node))
         }
         "/forward/policy-faults" => {
-            format!("{:?}", Postcard.decode::<BTreeMap<[u8; 32], u64>>(body)?)
+            format!("{:?}", Encoding::Postcard.decode::<BTreeMap<[u8; 32], u64>>(body)?)
         }
-        "/forward/version" => Postcard.decode::<String>(body).map(|_| String::new())?,
+        "/forward/version" => Encoding::Postcard.decode::<String>(body).map(|_| String::new())?,
         "/forward/erase-session" => {
-            let erased = Postcard.decode::<Result<Session, String>>(body)?;
+            let erased = Encoding::Postcard.decode::<Result<Session, String>>(body)?;
             format!("{:?}", erased.map(|(node, _epoch)| node))
         }
         "/forward/flows" => {
             type Flow = ((u64, Option<u64>), [f32; 3], u32);
-            Postcard.decode::<Vec<Flow>>(body).map(|_| String::new())?
+            Encoding::Postcard.decode::<Vec<Flow>>(body).map(|_| String::new())?
         }
         "/forward/traffic-history" => {
             type Counters = ([u64; 4], Vec<u64>);
-            Postcard.decode::<Vec<(Duration, Counters)>>(body).map(|_| String::new())?
+            Encoding::Postcard.decode::<Vec<(Duration, Counters)>>(body).map(|_| String::new())?
         }
         "/forward/request-classes" => {
             #[derive(Debug, Deserialize)]
@@ -154,11 +154,11 @@ fn stable_part(path: &str, body: &[u8]) -> Result<String> {
                 Reject(u16, String),
                 Serve,
             }
-            Postcard.decode::<ClassReport<Verdict>>(body)?.classes()
+            Encoding::Postcard.decode::<ClassReport<Verdict>>(body)?.classes()
         }
         "/forward/shadow-classes" => {
             type Shadowed = ([u8; 32], ClassReport<(String, String, String)>);
-            Postcard.decode::<Shadowed>(body)?.1.classes()
+            Encoding::Postcard.decode::<Shadowed>(body)?.1.classes()
         }
         _ => format!("{body:02x?}"),
     })

@@ -8,7 +8,7 @@ use crate::addresses::Addresses;
 use crate::archive::ArchiveFloor;
 use crate::audit::{AuditedSettings, RolledBackActivation};
 use crate::auto_rebalance::AutoRebalance;
-use crate::codec::{Encoding, MessagePack, OfVersion, Postcard};
+use crate::codec::Encoding;
 use crate::contents::Dropping;
 use crate::decision::{Deployment, Event, Forced, Member};
 use crate::defaults::{DefaultTtl, Defaults};
@@ -89,7 +89,7 @@ pub(crate) fn encode(state: &State, out: Vec<u8>) -> Vec<u8> {
         },
     };
 
-    OfVersion(state.version).append(&image, out)
+    Encoding::of(state.version).append(&image, out)
 }
 
 /// Decodes an image. If there is a sink, a large state is flushed to it as it grows.
@@ -102,8 +102,8 @@ pub(super) fn decode(
     let mut state = State { version, index, ..State::new() };
     state.storage.sink = sink;
     match version {
-        V14 => restore(state, parse::<V14>(Postcard, version, bytes)?),
-        _ => restore(state, parse::<V15>(MessagePack, version, bytes)?),
+        V14 => restore(state, parse::<V14>(version, bytes)?),
+        _ => restore(state, parse::<V15>(version, bytes)?),
     }
 }
 
@@ -114,11 +114,10 @@ pub(crate) fn decode_small(version: u32, index: u64, bytes: &[u8]) -> Result<Sta
 
 /// Takes `bytes` by value, so that they are freed before the state is built.
 fn parse<const FORMAT: u32>(
-    encoding: impl Encoding,
     version: u32,
     bytes: impl AsRef<[u8]>,
 ) -> Result<OwnedImage<FORMAT>, DecodeError> {
-    encoding.decode(bytes.as_ref()).map_err(|error| decode_error(version, error))
+    Encoding::of(version).decode(bytes.as_ref()).map_err(|error| decode_error(version, error))
 }
 
 fn restore<const FORMAT: u32>(mut state: State, image: OwnedImage<FORMAT>) -> Result<State, LoadError> {
