@@ -124,7 +124,7 @@ impl World {
 
     fn rebalance(&mut self) -> usize {
         self.carry_out(
-            with_traffic(&self.cluster.state.view(), &self.policy, &self.traffic, None, &|| true).steps,
+            with_traffic(&self.cluster.state.view(), &self.policy, &self.traffic, None, Scope::All).steps,
         )
     }
 
