@@ -62,7 +62,8 @@ impl<'a> Permissions<'a> {
 
         // A node that is down may return, but most of them are like another.
         let mut labels = BTreeSet::from_iter(next.registered_nodes().map(|node| &node.labels));
-        nodes.extend(next.nodes().filter(|node| labels.insert(&node.labels)).map(|node| node.id));
+        let may_return = next.nodes().filter(|node| !next.is_removed(node.id));
+        nodes.extend(may_return.filter(|node| labels.insert(&node.labels)).map(|node| node.id));
 
         let is_relabelled = |node: &&Node| active.node(node.id).is_some_and(|old| old.labels != node.labels);
         let relabelled = next.nodes().filter(is_relabelled).map(|node| node.id).collect();

@@ -96,7 +96,8 @@ fn violations(policy: &PolicyFacts) -> Option<Finding> {
     (policy.violations > 0).then(|| {
         let message =
             format!("policy {} forbids the current node of {}", policy.name, streams(policy.violations));
-        let remedy = "run `headwater rebalance` to move them; `headwater rebalance --status` lists them";
+        let remedy = "see `headwater rebalance --dry-run`: if they cannot move, start or label a node that the \
+                      policy permits. If they can and do not leave by themselves, run `headwater rebalance`";
         warning(POLICY_VIOLATED, message, remedy)
     })
 }

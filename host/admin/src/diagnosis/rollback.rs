@@ -54,9 +54,9 @@ impl Advice {
 
         for problem in problems.iter_mut().filter(|problem| ended.contains(&problem.code.as_str())) {
             problem.remedy = format!(
-                "if the policy is wrong, run `headwater policy rollback {:.12}`: in a rehearsal, the previous \
-                 activation of {} ends this. Otherwise {}",
-                view.active_policy().policy.to_string(),
+                "if the policy is wrong, run `headwater policy rollback --replaces {}`: in a rehearsal, the \
+                 previous activation of {} ends this. Otherwise {}",
+                view.active_policy().index,
                 policy_label(view, policy),
                 problem.remedy
             );

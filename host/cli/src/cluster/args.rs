@@ -79,7 +79,7 @@ pub(crate) enum ClusterCommand {
     },
     /// Set or remove node labels, which policies can use for placement.
     ///
-    /// Other labels are kept. Existing streams are not transferred.
+    /// Other labels are kept. Streams then leave the node if the policy forbids it.
     Label {
         /// Node ID.
         id: u64,

@@ -106,6 +106,9 @@ pub(crate) enum ClusterCommand {
         /// Roll back only if this policy is still active, which guards against a concurrent automatic
         /// rollback. A digest, a digest prefix, or a name that the active policy does not share with others.
         policy: Option<String>,
+        /// Roll back only if no other activation has followed the one at this log index. `doctor` advises it.
+        #[arg(long, value_name = "INDEX")]
+        replaces: Option<u64>,
     },
     /// Print the configuration of the active policy, or an earlier one.
     ///

@@ -49,9 +49,10 @@ pub(crate) async fn upload(
 pub(crate) async fn rollback(
     client: &AdminClient,
     from: Option<String>,
+    replaces: Option<u64>,
     as_json: bool,
 ) -> anyhow::Result<()> {
-    let request = RollbackRequest { digest: from, replaces: None };
+    let request = RollbackRequest { digest: from, replaces };
     print_active(&client.submit("/admin/policies/rollback", &request).await?, &[], as_json)
 }
 

@@ -97,8 +97,8 @@ async fn run_on_cluster(command: ClusterCommand, admin: &AdminFlags, env: Env) -
             let config = read_config(args.flags.config.clone())?;
             activate::run(&client.timeout(ROLLOUT_TIMEOUT), &env, args, config, as_json).await?;
         }
-        ClusterCommand::Rollback { policy } => {
-            manage::rollback(&client.timeout(ROLLOUT_TIMEOUT), policy, as_json).await?;
+        ClusterCommand::Rollback { policy, replaces } => {
+            manage::rollback(&client.timeout(ROLLOUT_TIMEOUT), policy, replaces, as_json).await?;
         }
         ClusterCommand::Config { digest: None } => config::run(&client, as_json).await?,
         ClusterCommand::Config { digest: Some(digest) } => config::earlier(&client, &digest, as_json).await?,

@@ -36,7 +36,7 @@ pub(crate) struct ApplyArgs {
     #[arg(long)]
     allow_looser: bool,
     /// Change the nodes and the policy even if the rehearsal fails.
-    #[arg(long, conflicts_with = "dry_run")]
+    #[arg(long)]
     force: bool,
     /// Allow a component file whose running time a node cannot limit, as in `policy deploy`.
     #[arg(long)]
@@ -171,13 +171,14 @@ impl Application<'_> {
         self.rehearsal = Some(body);
         self.print(&render(&rehearsal));
 
+        placement::check_mode(&request, &rehearsal)?;
         if self.plan.changes_policy()
             && let Some(policy) = &mut file.policy
         {
             placement::complete(policy, &rehearsal);
             self.plan = Plan::new(cluster, file, prune);
         }
-        placement::check(&request, &rehearsal, force)?;
+        placement::check(&rehearsal, force)?;
         Ok(Some(request))
     }
 

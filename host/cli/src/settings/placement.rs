@@ -79,12 +79,15 @@ pub(super) fn complete(policy: &mut Policy, rehearsal: &Rehearsal) {
     }
 }
 
-/// Fails with a remedy unless the rehearsal allows the request.
-pub(super) fn check(request: &ActivateRequest, rehearsal: &Rehearsal, force: bool) -> Result<()> {
-    // Otherwise the cluster would never match the file.
+/// Fails if the cluster would ignore the requested failure mode, and so never match the file.
+pub(super) fn check_mode(request: &ActivateRequest, rehearsal: &Rehearsal) -> Result<()> {
     let ignores_mode = request.on_failure.is_some() && request.on_failure != rehearsal.on_failure;
     ensure!(!ignores_mode, "`on-failure` does not apply to this policy, which never fails: remove it");
+    Ok(())
+}
 
+/// Fails with a remedy unless the rehearsal allows the change.
+pub(super) fn check(rehearsal: &Rehearsal, force: bool) -> Result<()> {
     if rehearsal.passed || force {
         return Ok(());
     }

@@ -4,7 +4,7 @@ use super::mistakes::push_probe;
 use crate::harness::operator::{expect_on, placed_stream, start};
 use crate::harness::{Cluster, sleep_ms, url};
 use crate::scenarios::scenario;
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use headwater_harness::eventually;
 
 const IN_EU: &str = "[[place]]\nprefix = '/eu/'\nrequire.region = 'eu'\n";
@@ -42,8 +42,8 @@ async fn expect_advice(cluster: &Cluster, code: &str, helps: bool) -> Result<()>
     let advice = report.split('`').find_map(|text| text.strip_prefix("headwater policy rollback "));
     ensure!(advice.is_some() == helps, "{report}");
 
-    if let Some(digest) = advice {
-        cluster.command(1, &["policy", "rollback", digest]).await?;
+    if let Some(arguments) = advice {
+        expect_on(cluster, 1, &format!("policy rollback {arguments}"), 0, &[]).await?;
         eventually("the repair", || expect_on(cluster, 1, "doctor", 0, &[])).await?;
     }
     Ok(())
@@ -60,6 +60,44 @@ fn refusal_after(configs: &[&str], helps: bool) {
 #[test]
 fn a_rollback_is_advised_for_a_typo_in_the_last_activation() {
     refusal_after(&[&format!("{IN_EU}{BAN}"), &format!("{TYPO}{BAN}")], true);
+}
+
+#[test]
+fn an_advised_rollback_is_refused_after_a_later_ban() {
+    scenario(async |cluster| {
+        start_after(cluster, "rules", &[IN_EU, TYPO]).await?;
+        is_refused(cluster, "/eu/a").await?;
+        let texts = ["headwater policy rollback"];
+        let report = eventually("the advice", || expect_on(cluster, 1, "doctor", 1, &texts)).await?.stdout;
+        let mut commands = report.split('`').filter_map(|text| text.strip_prefix("headwater "));
+        let advice = commands.find(|command| command.starts_with("policy rollback")).context("no advice")?;
+
+        cluster.write_operator_file("config", format!("{TYPO}{BAN}"))?;
+        expect_on(cluster, 1, "policy activate rules --config config --force", 0, &[]).await?;
+
+        expect_on(cluster, 1, advice, 1, &["nothing was changed"]).await?;
+        expect_on(cluster, 1, "policy config", 0, &["/audit/"]).await.map(drop)
+    });
+}
+
+#[test]
+fn a_removed_node_does_not_count_as_newly_permitted() {
+    scenario(async |cluster| {
+        start(cluster, 3).await?;
+        cluster.command(1, &["label", "2", "region=eu", "zone=b"]).await?;
+        cluster.command(1, &["label", "3", "zone=b"]).await?;
+        cluster.command(1, &["policy", "push", "builtin:rules", "--name", "rules"]).await?;
+        cluster.write_operator_file("config", IN_EU)?;
+        expect_on(cluster, 1, "policy activate rules --config config", 0, &[]).await?;
+        placed_stream(cluster, 1, "/eu/a").await?;
+
+        cluster.write_operator_file("config", "[[place]]\nprefix = '/eu/'\nrequire.zone = 'b'\n")?;
+        expect_on(cluster, 1, "policy activate rules --config config", 1, &["permits node 3"]).await?;
+
+        cluster.kill(3);
+        eventually("the removal", || expect_on(cluster, 1, "remove 3", 0, &[])).await?;
+        expect_on(cluster, 1, "policy activate rules --config config", 0, &[]).await.map(drop)
+    });
 }
 
 #[test]
