@@ -44,7 +44,7 @@ pub(crate) async fn run(
     change.apply(&client, env, node, admin.json).await?;
     // If the change fails too, its own error has the cause.
     if let Err(error) = rehearsal {
-        note!("warning: the change was made without a rehearsal: {error:#}");
+        note!("warning: the change has succeeded, but its rehearsal had failed before it: {error:#}");
     }
     Ok(())
 }

@@ -9,6 +9,7 @@ use clap::{Args, Subcommand};
 use headwater_node_admin_api::Exit;
 use headwater_node_admin_api::upgrade::{FinalizeResponse, NodeVersions, UpgradeStatus};
 use headwater_node_env::Env;
+use headwater_node_metadata::version::OLDEST_SERVED;
 use http::Method;
 use std::time::Duration;
 
@@ -74,8 +75,16 @@ fn render_status(status: &UpgradeStatus) -> String {
     let version = status.cluster_version;
     let latest = newest_version(status);
     let rows: Vec<_> = status.nodes.iter().map(|node| node_row(node, latest)).collect();
+    let is_blocked = version < OLDEST_SERVED
+        && latest > OLDEST_SERVED
+        && status.nodes.iter().any(|node| node.error.is_some());
     let advice = if version >= latest {
         "Nothing to finalize.".to_owned()
+    } else if is_blocked {
+        format!(
+            "Upgraded nodes serve only from version {OLDEST_SERVED}, and an unreachable node blocks the step to it. \
+             Upgrade no further node until you have started or removed that one."
+        )
     } else if status.nodes.iter().all(|node| node.max_version >= Some(latest)) {
         format!("Run `headwater upgrade finalize` to switch to version {latest}. This cannot be undone.")
     } else {
@@ -113,6 +122,20 @@ mod tests {
         assert!(text.contains("1   14-21     needs upgrade") && text.contains("once every node"), "{text}");
         assert!(check_responder(&status).is_err());
         assert!(check_responder(&UpgradeStatus { latest_version: 22, ..status }).is_ok());
+    }
+
+    #[test]
+    fn status_warns_while_the_step_to_the_served_version_is_blocked() {
+        let nodes = json!([
+            { "id": 1, "min_version": 14, "max_version": 23 },
+            { "id": 2, "min_version": null, "max_version": null, "error": "refused" },
+        ]);
+
+        for (version, is_blocked) in [(21, true), (22, false)] {
+            let status = json!({ "cluster_version": version, "latest_version": 23, "nodes": nodes });
+            let text = render_status(&decode(&status).unwrap());
+            assert_eq!(text.contains("Upgrade no further node"), is_blocked, "{text}");
+        }
     }
 
     #[test]
