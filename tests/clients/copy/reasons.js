@@ -41,13 +41,13 @@ await start([`${from}complete`, `${headwater}/extra`]).ends(1, /closed as failed
 await create(`${headwater}/timed`, TEXT, undefined, { [LIMIT]: "3600" })
 await start([`${from}running`, `${headwater}/timed`]).ends(0, /warning: .* has a close timer of 3600 s/)
 
-// An earlier release ignores the header.
-const earlier = await proxy(headwater, ({ headers, forward }) => {
+// A proxy drops the header.
+const dropping = await proxy(headwater, ({ headers, forward }) => {
   delete headers[REASON]
   return forward()
 })
 for (let attempt = 0; attempt < 2; attempt++) {
-  await start([`${from}stopped`, `${earlier}/earlier`]).ends(1, /closed without a reason.*upgrade the destination/)
+  await start([`${from}stopped`, `${dropping}/dropped`]).ends(1, /closed without a reason.*choose another TO/)
   await start([`${from}stopped`, `${reference}/stopped`]).ends(0, /warning: .* without the reason `stopped`/)
 }
 await assertCopied(`${from}stopped`, `${reference}/stopped`)
