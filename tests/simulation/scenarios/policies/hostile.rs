@@ -97,11 +97,7 @@ fn a_looping_policy_is_suspended() {
         );
         let policy = &cluster.api(2).cluster().await?["policy"];
         let why = policy["without_effect"].as_str().context("the suspension is not reported")?;
-        let digest = policy["digest"].as_str().and_then(|digest| digest.get(..12)).context("no digest")?;
-        ensure!(
-            why.contains("`placing` keeps failing") && why.ends_with(&format!("rollback {digest}")),
-            "{why}"
-        );
+        ensure!(why.contains("`placing` keeps failing") && !why.contains("rollback"), "{why}");
 
         // Looping routes on node 3. It runs the policy for 100 consecutive failures, and then for one request
         // in 1,000.
