@@ -81,7 +81,7 @@ pub struct DefaultsList {
     pub defaults: Vec<Defaults>,
 }
 
-/// Query of `DELETE /admin/defaults`.
+/// Query of `DELETE /admin/defaults` and `DELETE /admin/holds`.
 #[derive(Clone, Debug, PartialEq, Eq, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct PrefixQuery {

@@ -1,4 +1,4 @@
-//! `/admin/streams/{stream}/retention` and `/admin/streams/{stream}/trim`.
+//! `/admin/streams/{stream}/retention`, `/admin/streams/{stream}/ttl` and `/admin/streams/{stream}/trim`.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -24,6 +24,18 @@ pub struct RetentionRequest {
     /// Maximum size in bytes. At least 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
+}
+
+/// Replaces a stream's TTL or expiry time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TtlRequest {
+    /// The idle time after which the stream is deleted, such as `30d`. At least one second. With null, it does not
+    /// expire.
+    // With its own deserializer, the field cannot be omitted.
+    #[serde(deserialize_with = "Option::deserialize")]
+    #[schema(required)]
+    pub ttl: Option<String>,
 }
 
 /// Deletes the start of a stream. Exactly one field is required.

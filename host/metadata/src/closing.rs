@@ -8,7 +8,6 @@ use crate::version::V20;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::ops::Bound;
 
 /// The longest limit of a close timer, in seconds: 365 days.
 pub const MAX_CLOSE_AFTER: u64 = 365 * 24 * 3600;
@@ -157,9 +156,7 @@ impl State {
         now_ms: u64,
         after: Option<(u64, StreamId)>,
     ) -> impl Iterator<Item = (u64, StreamId)> {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let to = Bound::Included((now_ms, StreamId(u64::MAX)));
-        self.derived.due_closes.range((from, to)).map(|(key, _)| key)
+        self.derived.due_closes.due(now_ms, after)
     }
 
     /// Records the reasons of the streams that [`State::detach`] has closed.

@@ -50,7 +50,7 @@ impl EntryHash<String> for Defaults {
     }
 }
 
-/// Marks a stream whose TTL came from a default.
+/// Marks a stream whose expiry its creator did not choose: it came from a default, or from `SetTtl`.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct DefaultTtl;
 
@@ -82,6 +82,11 @@ impl State {
 
     /// Whether a repeated create with this expiry matches the stream, however the defaults have changed since.
     pub fn matches_expiry(&self, stream: &Stream, requested: Expiry) -> bool {
-        stream.expiry == requested || (requested == Expiry::Never && self.default_ttls.contains(&stream.id))
+        stream.expiry == requested || (requested == Expiry::Never && self.has_assigned_ttl(stream.id))
+    }
+
+    /// Whether a stream's expiry came from a default, or has been changed.
+    pub fn has_assigned_ttl(&self, stream: StreamId) -> bool {
+        self.default_ttls.contains(&stream)
     }
 }

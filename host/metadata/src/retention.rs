@@ -54,8 +54,13 @@ impl TrimSchedule {
 
 impl State {
     /// The streams whose first run exceeds their retention limits at `now_ms`, except for those that are watched.
-    pub fn due_for_trim(&self, now_ms: u64) -> impl Iterator<Item = StreamId> {
-        self.derived.trims.due.range(..=(now_ms / 1000, StreamId(u64::MAX))).map(|((_, id), _)| id)
+    /// Each has the Unix second from which it does. They are in that order, follow `after` and may be held.
+    pub fn due_for_trim(
+        &self,
+        now_ms: u64,
+        after: Option<(u64, StreamId)>,
+    ) -> impl Iterator<Item = (u64, StreamId)> {
+        self.derived.trims.due.due(now_ms / 1000, after)
     }
 
     /// The streams with ids above `after` that may exceed their limits without being due: forks that still inherit

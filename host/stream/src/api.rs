@@ -6,7 +6,9 @@
 use crate::quota::{Enforcement, QuotaExceeded};
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
-use headwater_node_metadata::{CloseOptions, CloseReason, Expiry, NodeId, Position, Retention, StreamId};
+use headwater_node_metadata::{
+    CloseOptions, CloseReason, Expiry, Held, NodeId, Position, Retention, StreamId,
+};
 use headwater_node_protocol::limits::{MAX_FORK_CHAIN, MAX_PRODUCERS};
 use std::sync::Arc;
 use std::time::Duration;
@@ -276,6 +278,9 @@ pub enum StreamError {
     /// The request is valid, but a quota has no room for it.
     #[error(transparent)]
     Quota(#[from] QuotaExceeded),
+    /// A hold forbids the deletion or the trim.
+    #[error(transparent)]
+    Held(Held),
     /// The store has lost data that the operation needs. Retrying cannot help until an operator acts.
     #[error(
         "the stream is damaged at position {at}: the store has lost data; `headwater doctor` shows the remedy"
@@ -320,11 +325,19 @@ impl StreamError {
 /// What differs if a create names other retention limits than its stream has.
 pub(crate) const RETENTION_HEADERS: &str = "Headwater-Retain-Age or Headwater-Retain-Bytes";
 
-/// Only retention can be changed after a create, so only there can an unchanged request begin to fail.
+/// What differs if a create names an expiry, and the stream has another from a default or an operator.
+pub(crate) const ASSIGNED_EXPIRY: &str = "the expiry";
+
+/// Only retention and expiry can be changed after a create, so only there can an unchanged request begin to fail.
 fn mismatch_remedy(what: &str) -> &'static str {
-    if what != RETENTION_HEADERS {
-        return "";
+    match what {
+        RETENTION_HEADERS => {
+            ": the retention limits differ, perhaps because an operator has changed them. Omit both headers to \
+             accept the stream's limits"
+        }
+        ASSIGNED_EXPIRY => {
+            ": it came from an operator or a default. Omit Stream-TTL and Stream-Expires-At to accept it"
+        }
+        _ => "",
     }
-    ": the retention limits differ, perhaps because an operator has changed them. Omit both headers to accept the \
-     stream's limits"
 }

@@ -1,12 +1,12 @@
-//! Retention limits and manual trims.
+//! Retention limits, TTLs and manual trims.
 
 use super::streams;
 use crate::body::Json;
 use crate::extract::{LocalNode, StreamName};
 use crate::metadata::{latest_view, propose, wait_for_archive};
-use crate::openapi::{NotFound, StreamParam};
+use crate::openapi::{Conflict, NotFound, StreamParam};
 use crate::{AdminState, Problem};
-use headwater_node_admin_api::retention::{RetentionRequest, TrimRequest};
+use headwater_node_admin_api::retention::{RetentionRequest, TrimRequest, TtlRequest};
 use headwater_node_admin_api::streams::Stream;
 use headwater_node_admin_api::values::seconds;
 use headwater_node_metadata::{self as model, Command, Position, Retention, StreamId};
@@ -43,6 +43,41 @@ pub(crate) async fn set(
     streams::current(&state, &name)
 }
 
+/// Set a stream's TTL
+///
+/// It replaces the earlier TTL or expiry time, and counts from now.
+#[utoipa::path(
+    post,
+    path = "/admin/streams/{stream}/ttl",
+    operation_id = "setTtl",
+    params(StreamParam),
+    request_body = TtlRequest,
+    responses(
+        (status = 200, body = Stream, description = "The stream with its new TTL."),
+        NotFound, Conflict,
+    ),
+)]
+pub(crate) async fn set_ttl(
+    LocalNode(state): LocalNode,
+    StreamName(name): StreamName,
+    Json(TtlRequest { ttl }): Json<TtlRequest>,
+) -> Result<Json<Stream>, Problem> {
+    let seconds = ttl.as_deref().map(seconds).transpose().map_err(Problem::bad)?;
+    if seconds == Some(0) {
+        return Err(Problem::bad(
+            "a TTL must be at least 1s, because 0 would delete the stream. For no TTL, send null, as \
+             `headwater retain NAME --ttl none` does",
+        ));
+    }
+
+    crate::quorum::require(&state)?;
+    let stream = streams::find(&*latest_view(&state).await, &name)?.id;
+    // By a wrong local clock, the stream could expire immediately.
+    let now_ms = state.metadata.lease().latest_ms().ok_or_else(streams::cluster_time_unknown)?;
+    propose(&state, Command::SetTtl { stream, seconds, now_ms }).await?;
+    streams::current(&state, &name)
+}
+
 /// Delete the start of a stream
 #[utoipa::path(
     post,
@@ -50,7 +85,10 @@ pub(crate) async fn set(
     operation_id = "trim",
     params(StreamParam),
     request_body = TrimRequest,
-    responses((status = 200, body = Stream, description = "The stream with its new start."), NotFound),
+    responses(
+        (status = 200, body = Stream, description = "The stream with its new start."),
+        NotFound, Conflict,
+    ),
 )]
 pub(crate) async fn trim(
     LocalNode(state): LocalNode,
@@ -64,6 +102,11 @@ pub(crate) async fn trim(
 
     let view = state.metadata.view();
     let stream = streams::find(&view, &name)?;
+    // The state machine would refuse too, but only after the wait for the owner's commit.
+    if let Some(held) = view.hold_of(&stream.name) {
+        return Err(Problem::conflict(held.to_string()));
+    }
+
     let start = match (before, older_than, keep) {
         (Some(text), None, None) if offset::parse(&text) == Ok(Offset::Now) => {
             Some(tail(&state, stream).await?)

@@ -198,6 +198,7 @@ pub(crate) fn describe(view: &View, stream: &model::Stream) -> Stream {
         retention: Retention { age: age.map(Duration::from_secs).map(show_duration), bytes },
         ttl_seconds,
         expires_at,
+        hold: view.hold_of(&stream.name).map(|held| held.prefix),
         eof: stream.eof,
         closed: stream.eof,
         close_reason: view.close_reason(stream.id).map(describe_reason),

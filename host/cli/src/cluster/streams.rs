@@ -2,9 +2,10 @@
 
 use crate::client::{AdminClient, decode};
 use crate::paths;
-use headwater_node_admin_api::retention::{RetentionRequest, TrimRequest};
+use headwater_node_admin_api::retention::{RetentionRequest, TrimRequest, TtlRequest};
 use headwater_node_admin_api::streams::Stream;
 use headwater_node_admin_api::transfers::{StreamQuery, TransferRequest};
+use headwater_node_admin_api::values::duration;
 use serde_json::{Value, json};
 
 pub(crate) async fn get(client: &AdminClient, name: &str) -> anyhow::Result<Value> {
@@ -28,8 +29,47 @@ pub(crate) async fn cancel_transfer(client: &AdminClient, name: &str) -> anyhow:
     client.delete(&format!("/admin/transfer?{}", StreamQuery { stream: paths::stream(name) })).await
 }
 
-/// Sets the given limits and returns the stream. Unset limits keep their value unless `clear_others` is true.
+/// Parses the value of `retain --ttl`.
+pub(crate) fn parse_ttl(text: &str) -> Result<TtlRequest, String> {
+    if text == "none" {
+        return Ok(TtlRequest { ttl: None });
+    }
+    if duration(text)?.is_zero() {
+        return Err("a TTL of 0 would delete the stream; for no TTL, pass `none`".to_owned());
+    }
+    Ok(TtlRequest { ttl: Some(text.to_owned()) })
+}
+
+/// Sets the given limits and TTL, and returns the stream.
 pub(crate) async fn retain(
+    client: &AdminClient,
+    name: &str,
+    limits: RetentionRequest,
+    clear_others: bool,
+    ttl: Option<TtlRequest>,
+) -> anyhow::Result<Value> {
+    let Some(ttl) = ttl else { return set_limits(client, name, limits, clear_others).await };
+
+    // The limits go first, because only the server checks them, and a bad one should change nothing.
+    let has_limits = clear_others || limits != RetentionRequest::default();
+    if has_limits {
+        set_limits(client, name, limits, clear_others).await?;
+    }
+
+    let changed = client.submit(&format!("{}/ttl", paths::admin_stream(name)), &ttl).await;
+    if changed.is_ok() {
+        note!(
+            "warning: an application that repeats its create with another Stream-TTL or with Stream-Expires-At \
+             now gets 409. Have it omit the header"
+        );
+    } else if has_limits {
+        note!("set the retention limits, but the request for the TTL failed");
+    }
+    changed
+}
+
+/// Unset limits keep their value unless `clear_others` is true.
+async fn set_limits(
     client: &AdminClient,
     name: &str,
     mut limits: RetentionRequest,

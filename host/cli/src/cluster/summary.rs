@@ -44,6 +44,7 @@ pub(crate) fn stream(stream: &Stream) -> String {
         ("trimmed", (stream.start > 0).then(|| format!("before offset {}", stream.earliest_offset))),
         ("retention", Some(retention(stream))),
         ("expires", expiry(stream)),
+        ("hold", stream.hold.as_ref().map(|prefix| format!("on {prefix}; nothing is deleted or trimmed"))),
         ("closed", stream.eof.then(|| closure(stream))),
         ("closes", close_timer(stream)),
         ("transfer", transfer),

@@ -1,7 +1,7 @@
 //! `headwater delete --prefix`.
 //!
 //! It lists and deletes through one listener, so it cannot count the streams of one cluster and delete those of
-//! another. Only the streams and subscriptions that were counted are deleted.
+//! another. Only the streams and subscriptions that were counted are deleted, and none if a stream is on hold.
 
 use super::args::UrlArgs;
 use super::connect::connect;
@@ -9,7 +9,7 @@ use super::leftovers::{self, LeftoverArgs};
 use crate::confirm::confirm;
 use crate::output::format::{plural, sanitize};
 use crate::paths;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use futures_util::stream::{self, StreamExt};
 use headwater_client::{Client, ErrorKind};
 use headwater_node_env::Env;
@@ -32,7 +32,15 @@ pub(crate) async fn run(
     let (url, prefix) = node.locate(env, prefix)?;
     let prefix = parse(prefix, is_confirmed).map_err(ConfigError)?;
     let client = connect(env, url, &node.credentials)?;
-    let names = list(&client, &prefix).await.context("cannot list the streams to delete")?;
+    let listed = list(&client, &prefix).await.context("cannot list the streams to delete")?;
+    let names = match listed {
+        Listed::Names(names) => names,
+        Listed::Held(hold) => bail!(
+            "cannot delete {prefix}: {hold} is on hold, so nothing was deleted. Delete the other prefixes one by \
+             one, or have an admin release the hold",
+            hold = sanitize(&hold)
+        ),
+    };
     let subscriptions =
         client.subscription_paths(&prefix).await.context("cannot list the subscriptions to delete")?;
 
@@ -90,17 +98,28 @@ fn parse(text: &str, is_confirmed: bool) -> Result<String, String> {
     Ok(canonical_name(&path).into_owned())
 }
 
-async fn list(client: &Client, prefix: &str) -> Result<Vec<String>> {
+/// What is below a prefix.
+enum Listed {
+    Names(Vec<String>),
+    /// The prefix of the first hold that covers a stream.
+    Held(String),
+}
+
+async fn list(client: &Client, prefix: &str) -> Result<Listed> {
     let mut names = Vec::new();
     let mut after = None::<String>;
     loop {
         let page = client.list(prefix, after.as_deref()).await?;
         // A name from cluster version 14 may begin with the prefix and lead out of it.
-        let listed = page.streams.into_iter().map(|stream| stream.name);
-        names.extend(listed.filter(|name| canonical_name(name).starts_with(prefix)));
+        for stream in page.streams.into_iter().filter(|row| canonical_name(&row.name).starts_with(prefix)) {
+            if let Some(hold) = stream.details.get("hold").and_then(|hold| hold.as_str()) {
+                return Ok(Listed::Held(hold.to_owned()));
+            }
+            names.push(stream.name);
+        }
         after = page.next;
         if after.is_none() {
-            return Ok(names);
+            return Ok(Listed::Names(names));
         }
     }
 }

@@ -121,6 +121,7 @@ impl Apply<'_> {
     /// recovered first. While forks need its data, it remains as a deleted stream and keeps its name.
     pub(super) fn delete_stream(&mut self, id: StreamId, epoch: StreamEpoch) -> CommandResult {
         let stream = self.stream_at(id, epoch)?;
+        self.not_held(stream)?;
         self.not_open_elsewhere(stream)?;
         let start = stream.start;
         let fork = stream.fork;

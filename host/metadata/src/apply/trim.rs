@@ -24,6 +24,8 @@ impl Apply<'_> {
         if start <= before {
             return Ok(Done::Redundant(Answer::Done));
         }
+        self.not_held(stream)?;
+
         self.state.change_stream(id, |stream| stream.start = start);
         self.state.mark_remnants(id, Some(start));
         self.free_runs(id);

@@ -3,6 +3,7 @@
 use super::key::{Key, Prefix, WriteKey};
 use super::{Base, Changes, Order, Scan, for_each_difference, is_empty, merge};
 use crate::digest::{EntryHash, Sums};
+use crate::model::StreamId;
 use imbl::OrdMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -223,6 +224,19 @@ impl<K: Key> Index<K> {
         if let Some(key) = new {
             self.update(key, false, true);
         }
+    }
+}
+
+impl Index<(u64, StreamId)> {
+    /// The keys of a schedule that follow `after`, and whose time is at most `now`.
+    pub(crate) fn due(
+        &self,
+        now: u64,
+        after: Option<(u64, StreamId)>,
+    ) -> impl Iterator<Item = (u64, StreamId)> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let to = Bound::Included((now, StreamId(u64::MAX)));
+        self.range((from, to)).map(|(key, _)| key)
     }
 }
 

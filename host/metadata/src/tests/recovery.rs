@@ -264,12 +264,12 @@ fn damaged_stream_and_wal_await_an_operator() {
     applied(cluster.recover(one, old, vec![], true));
     let keeps = |cluster: &Cluster| cluster.state.keeps_log(cluster.state.retired(old).expect("ended"));
     assert!(keeps(&cluster));
-    assert_eq!(cluster.state.expired(u64::MAX).count(), 0);
+    assert_eq!(cluster.state.expired(u64::MAX, None).count(), 0);
     let accept = Command::AcceptLoss { stream, epoch: StreamEpoch(1), now_ms: 500_000 };
     applied(cluster.propose(one, accept));
     assert!(!keeps(&cluster));
-    assert_eq!(cluster.state.expired(559_999).count(), 0, "its TTL window restarts");
-    assert_eq!(cluster.state.expired(560_000).count(), 1);
+    assert_eq!(cluster.state.expired(559_999, None).count(), 0, "its TTL window restarts");
+    assert_eq!(cluster.state.expired(560_000, None).count(), 1);
 }
 
 #[test]

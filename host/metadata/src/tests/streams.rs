@@ -241,7 +241,7 @@ fn expired_lists_only_unopened_streams() {
     let at = cluster.create_as(one, at);
     cluster.create(one, "/never");
     let over = |cluster: &Cluster, now_ms| -> Vec<StreamId> {
-        cluster.state.expired(now_ms).map(|it| it.id).collect()
+        cluster.state.expired(now_ms, None).map(|(_, id)| id).collect()
     };
     assert_eq!(over(&cluster, 5_999), []);
     assert_eq!(over(&cluster, u64::MAX), [early, at, late]);
@@ -256,5 +256,5 @@ fn expired_lists_only_unopened_streams() {
     applied(cluster.delete(one, at, 0));
     assert_eq!(over(&cluster, 11_000), [late, early]);
     let read = crate::snapshot::decode(&crate::snapshot::encode(&cluster.state)).expect("a snapshot");
-    assert_eq!(read.expired(11_000).count(), 2, "the index is rebuilt from a snapshot");
+    assert_eq!(read.expired(11_000, None).count(), 2, "the index is rebuilt from a snapshot");
 }

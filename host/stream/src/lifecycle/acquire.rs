@@ -72,7 +72,8 @@ impl Inner {
     }
 
     /// Returns the stream if it is serving locally and unexpired. Expiry is reported only after confirming
-    /// ownership, because another owner may have renewed it.
+    /// ownership, because another owner may have renewed it, and only by a fresh view, which may have a hold or
+    /// another TTL.
     pub(crate) async fn unexpired(
         self: &Arc<Self>,
         id: StreamId,
@@ -86,10 +87,11 @@ impl Inner {
 
             drop(in_use);
             let proven = self.confirm_ownership(&stream).await;
+            let fresh = self.barrier().await;
             self.check_session()?;
             // In any other phase a deletion has already started, and its outcome decides.
-            if stream.published().phase == Phase::Serving {
-                proven?;
+            if stream.published().phase == Phase::Serving && self.is_expired(&stream) {
+                proven.and(fresh)?;
                 self.expire_open(&stream);
                 return Err(StreamError::NotFound);
             }

@@ -11,7 +11,7 @@ use crate::lifecycle::step::{Step, next};
 use crate::open::{OpenStream, Phase};
 use futures_util::StreamExt;
 use headwater_node_env::count;
-use headwater_node_metadata::{Command, Outcome, Position, Rejection, Stream, StreamId};
+use headwater_node_metadata::{Command, Expiry, Outcome, Position, Rejection, Stream, StreamId};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,7 +74,7 @@ impl Inner {
     }
 
     /// Deletes a locally open stream in a separate task. Returns false if a release or deletion has already
-    /// started, an expired stream was renewed, or an append has broken the condition.
+    /// started, an expired stream was renewed or is held, or an append has broken the condition.
     async fn delete_open(
         self: &Arc<Self>,
         stream: &Arc<OpenStream>,
@@ -84,11 +84,17 @@ impl Inner {
             return Ok(false);
         }
         // No request can renew the stream after the phase change.
-        if why == DeleteReason::Expired && !self.is_expired(stream) {
+        let command = match why {
+            DeleteReason::Requested { .. } => {
+                Some(Command::DeleteStream { stream: stream.id, epoch: stream.epoch })
+            }
+            DeleteReason::Expired => self.expire_command(stream),
+        };
+        let Some(command) = command else {
             count(&self.counters.expirations_undone);
             stream.change_phase(&[Phase::Releasing], Phase::Serving);
             return Ok(false);
-        }
+        };
         if why.check_tail(stream.assigned()).is_err() {
             stream.change_phase(&[Phase::Releasing], Phase::Serving);
             return Ok(false);
@@ -97,22 +103,30 @@ impl Inner {
         let inner = self.clone();
         let stream = stream.clone();
         let deleting = tokio::spawn(async move {
-            let command = Command::DeleteStream { stream: stream.id, epoch: stream.epoch };
             let outcome = inner.settle(command).await?;
             if inner.unload_if_released(&stream) {
                 count(&inner.counters.deletes);
-                return Ok(());
+                return Ok(true);
             }
-            tracing::warn!(stream = %stream.id, ?outcome, "stream deletion was rejected; resuming service");
+
             stream.change_phase(&[Phase::Releasing], Phase::Serving);
-            Err(StreamError::unavailable("the stream could not be deleted"))
+            match (why, outcome) {
+                (DeleteReason::Expired, Outcome::Rejected(Rejection::Held(_) | Rejection::Renewed)) => {
+                    count(&inner.counters.expirations_undone);
+                    Ok(false)
+                }
+                (_, Outcome::Rejected(Rejection::Held(held))) => Err(StreamError::Held(held)),
+                (_, outcome) => {
+                    tracing::warn!(stream = %stream.id, ?outcome, "stream deletion was rejected; resuming service");
+                    Err(StreamError::unavailable("the stream could not be deleted"))
+                }
+            }
         });
 
-        let result: Result<(), StreamError> = match deleting.await {
+        match deleting.await {
             Ok(result) => result,
             Err(_) => Err(StreamError::unavailable("deleting the stream failed")),
-        };
-        result.map(|()| true)
+        }
     }
 
     /// Deletes a stream that is not open locally. Returns false if the caller should retry.
@@ -147,24 +161,30 @@ impl Inner {
             Step::Moved(_) | Step::Open(_) | Step::Place | Step::Damaged(_) => {}
         }
 
-        match (why, self.has_expired(stream)) {
+        let command = match (why, self.has_expired(stream)) {
             (DeleteReason::Requested { .. }, true) => {
                 self.expire_released(stream);
                 return Err(StreamError::NotFound);
             }
+            (DeleteReason::Requested { .. }, false) => {
+                Command::DeleteStream { stream: id, epoch: stream.epoch }
+            }
+            (DeleteReason::Expired, true) => expiry::expire_released_command(&self.log.view(), stream),
             // It has been used since.
             (DeleteReason::Expired, false) => return Ok(false),
-            (DeleteReason::Requested { .. }, false) | (DeleteReason::Expired, true) => {}
-        }
+        };
 
         // The epoch in the command keeps this true: an append would have to open the stream first.
         why.check_tail(stream.end)?;
-        match self.propose(Command::DeleteStream { stream: id, epoch: stream.epoch }).await? {
+        match self.propose(command).await? {
             Outcome::Applied(_) | Outcome::Redundant(_) => {
                 count(&self.counters.deletes);
                 Ok(true)
             }
             Outcome::Rejected(Rejection::NotRegistered { .. }) => Err(StreamError::Fenced),
+            Outcome::Rejected(Rejection::Held(held)) if why != DeleteReason::Expired => {
+                Err(StreamError::Held(held))
+            }
             Outcome::Rejected(why) => {
                 tracing::debug!(stream = %id, %why, "stream deletion was rejected");
                 if self.remaining(deadline).is_zero() {
@@ -186,9 +206,24 @@ impl Inner {
 
     /// Whether an open stream has expired.
     pub(crate) fn is_expired(&self, stream: &OpenStream) -> bool {
+        self.expire_command(stream).is_some()
+    }
+
+    /// The command that deletes an open stream, if it has expired by the local view. A held stream does not expire.
+    fn expire_command(&self, stream: &OpenStream) -> Option<Command> {
+        let view = self.log.view();
+        let policy = stream.refresh_expiry(&view);
+        if policy == Expiry::Never {
+            return None;
+        }
+
         self.renew(stream);
-        let has_expired = |now_ms| expiry::has_expired(stream.expiry, stream.usage.touched_ms(), now_ms);
-        self.earliest_ms().is_some_and(has_expired)
+        let touched_ms = stream.usage.touched_ms();
+        let is_due = expiry::has_expired(policy, touched_ms, self.earliest_ms()?);
+        if !is_due || view.hold_of(&stream.name).is_some() {
+            return None;
+        }
+        Some(view.expire_command(stream.id, stream.epoch, policy, touched_ms))
     }
 
     /// Renews the TTL for live readers and for uses made while cluster time was unknown.
@@ -202,10 +237,11 @@ impl Inner {
         }
     }
 
-    /// Whether a stream that is not open has expired.
+    /// Whether a stream that is not open has expired. A held stream does not expire.
     pub(crate) fn has_expired(&self, stream: &Stream) -> bool {
         let ends_ms = expiry::released_expires_ms(stream);
-        ends_ms.zip(self.earliest_ms()).is_some_and(|(ends_ms, now_ms)| now_ms >= ends_ms)
+        let is_due = ends_ms.zip(self.earliest_ms()).is_some_and(|(ends_ms, now_ms)| now_ms >= ends_ms);
+        is_due && self.log.view().hold_of(&stream.name).is_none()
     }
 
     /// Deletes an expired open stream in the background.

@@ -3,7 +3,7 @@
 //! Only the owner touches a stream. A stream that is not open expires by the last touch in the metadata, and
 //! is deleted by id and epoch so that a delayed command is harmless.
 
-use headwater_node_metadata::{Expiry, Retention, Stream};
+use headwater_node_metadata::{Command, Expiry, Retention, Stream, View};
 
 /// The expiry time in Unix milliseconds.
 pub(crate) fn expires_ms(expiry: Expiry, touched_ms: u64) -> Option<u64> {
@@ -18,6 +18,11 @@ pub(crate) fn expires_ms(expiry: Expiry, touched_ms: u64) -> Option<u64> {
 /// operator.
 pub(crate) fn released_expires_ms(stream: &Stream) -> Option<u64> {
     expires_ms(stream.expiry, recorded_touch(stream)).filter(|_| !stream.damaged)
+}
+
+/// The command that deletes a stream that is not open, and has expired by this record of it.
+pub(crate) fn expire_released_command(view: &View, stream: &Stream) -> Command {
+    view.expire_command(stream.id, stream.epoch, stream.expiry, recorded_touch(stream))
 }
 
 /// Whether the expiry time has passed.

@@ -146,7 +146,7 @@ impl Inner {
         let renewal = self.timer_renewal(stream).await?;
         // Count the live readers as a use now, because they take some time to reach the next owner.
         self.renew(stream);
-        if stream.usage.is_undated() && expiry::is_renewed_by_reads(stream.expiry) {
+        if stream.usage.is_undated() && expiry::is_renewed_by_reads(stream.expiry()) {
             stream.usage.date(self.wait_cluster_ms(self.deadline()).await?);
         }
         Ok(renewal)

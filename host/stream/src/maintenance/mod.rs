@@ -2,6 +2,7 @@
 
 mod compact;
 mod deleted;
+mod due;
 pub mod erase;
 mod live;
 pub(crate) mod orphans;
@@ -14,6 +15,7 @@ mod tiers;
 mod trim;
 
 use crate::Inner;
+use due::DueScan;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use trim::TrimPass;
@@ -26,6 +28,7 @@ pub(crate) struct Maintenance {
     /// Held during a collection of orphans, so that another one does not mistake the emptied set for success.
     orphan_lock: tokio::sync::Mutex<()>,
     trim_pass: Mutex<TrimPass>,
+    expired: Mutex<DueScan>,
 }
 
 impl Maintenance {
@@ -35,6 +38,7 @@ impl Maintenance {
             rewrite_lock: Default::default(),
             orphan_lock: Default::default(),
             trim_pass: Mutex::default(),
+            expired: Mutex::default(),
         }
     }
 

@@ -7,8 +7,10 @@
 
 use super::Maintenance;
 use crate::api::StreamError;
+use crate::lifecycle::expiry::expire_released_command;
 use headwater_node_env::{add, count};
-use headwater_node_metadata::{Command, Outcome, Rejection};
+use headwater_node_metadata::{Command, Outcome, Rejection, View};
+use std::sync::Arc;
 use tokio::task::JoinSet;
 
 /// Deletes per batch: half a metadata log entry.
@@ -18,16 +20,21 @@ const GRACE_MS: u64 = 5_000;
 
 impl Maintenance {
     /// Returns the batch size, or 0 if there is nothing to do.
-    pub(crate) async fn sweep(&self) -> Result<usize, StreamError> {
+    pub(crate) async fn sweep(self: &Arc<Self>) -> Result<usize, StreamError> {
         self.inner.check_session()?;
         let Some(now) = self.inner.earliest_ms().map(|now| now.saturating_sub(GRACE_MS)) else {
             return Ok(0);
         };
 
         let view = self.inner.log.view();
+        if view.expired(now, None).next().is_none() {
+            *self.expired.lock() = Default::default();
+            return Ok(0);
+        }
+
+        let maintenance = self.clone();
         let mut deletes = JoinSet::new();
-        for stream in view.expired(now).filter(|it| view.waits_for_recovery(it).is_none()).take(BATCH_SIZE) {
-            let command = Command::DeleteStream { stream: stream.id, epoch: stream.epoch };
+        for command in self.inner.env.blocking(move || maintenance.next_expiries(&view, now)).await {
             let inner = self.inner.clone();
             deletes.spawn(async move { inner.propose(command).await });
         }
@@ -53,6 +60,12 @@ impl Maintenance {
         add(&self.inner.counters.swept, deleted);
         add(&self.inner.counters.deletes, deleted);
         failed.map_or(Ok(proposed), Err)
+    }
+
+    fn next_expiries(&self, view: &View, now_ms: u64) -> Vec<Command> {
+        let batch = self.expired.lock().next_batch(view, BATCH_SIZE, |after| view.expired(now_ms, after));
+        let streams = batch.into_iter().filter_map(|id| view.peek_stream(id));
+        streams.map(|stream| expire_released_command(view, &stream)).collect()
     }
 
     /// Drops some of the runs that large trims and deletions have left. Returns false if there are none.

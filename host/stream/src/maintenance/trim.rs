@@ -4,6 +4,7 @@
 //! a delayed trim is idempotent. Owners and readers see the new start in their own views.
 
 use super::Maintenance;
+use super::due::DueScan;
 use crate::Streams;
 use crate::api::StreamError;
 use crate::lifecycle::acquire::store_error;
@@ -24,6 +25,7 @@ const MAX_WATCHED: usize = 5_000;
 /// The progress of the trims to retention limits.
 #[derive(Default)]
 pub(super) struct TrimPass {
+    due: DueScan,
     /// The last watched stream that a batch has looked at.
     cursor: StreamId,
     /// The positions for which a boundary has been looked up, so that an idle stream costs one request.
@@ -109,6 +111,7 @@ impl Maintenance {
             Outcome::Applied(_) | Outcome::Redundant(_) => Ok(self.inner.start_of(id).max(start)),
             Outcome::Rejected(Rejection::NoStream(_)) => Err(self.inner.deleted(id)),
             Outcome::Rejected(Rejection::NotRegistered { .. }) => Err(StreamError::Fenced),
+            Outcome::Rejected(Rejection::Held(held)) => Err(StreamError::Held(held)),
             Outcome::Rejected(_) => Err(changed()),
         }
     }
@@ -118,7 +121,8 @@ impl Maintenance {
         self.inner.check_session()?;
         let Some(now) = self.inner.earliest_ms() else { return Ok(0) };
         let view = self.inner.log.view();
-        if view.due_for_trim(now).chain(view.watched_for_trim(StreamId(0))).next().is_none() {
+        let is_any_due = view.due_for_trim(now, None).next().is_some();
+        if !is_any_due && view.watched_for_trim(StreamId(0)).next().is_none() {
             *self.trim_pass.lock() = TrimPass::default();
             return Ok(0);
         }
@@ -134,6 +138,8 @@ impl Maintenance {
                 Ok(Ok(Some(Outcome::Applied(_)))) => count(&self.inner.counters.trims),
                 // Concurrently deleted or trimmed.
                 Ok(Ok(None | Some(Outcome::Redundant(_) | Outcome::Rejected(Rejection::NoStream(_))))) => {}
+                // The hold is newer than the view.
+                Ok(Ok(Some(Outcome::Rejected(Rejection::Held(_))))) => {}
                 Ok(Ok(Some(Outcome::Rejected(why)))) => tracing::warn!(%why, "stream trim was rejected"),
                 Ok(Err(error)) => failed = Some(error),
                 Err(_) => failed = Some(StreamError::unavailable("trim task failed")),
@@ -144,10 +150,14 @@ impl Maintenance {
 
     /// The streams that are due, and then the next of the watched ones.
     fn next_batch(&self, view: &View, now_ms: u64) -> Vec<Overdue> {
-        let TrimPass { cursor, searched } = &mut *self.trim_pass.lock();
+        let TrimPass { due, cursor, searched } = &mut *self.trim_pass.lock();
         let mut usage = BTreeMap::new();
         let mut check = |id: StreamId| {
             let stream = view.peek_stream(id)?;
+            if view.hold_of(&stream.name).is_some() {
+                return None;
+            }
+
             let retention = view.retention(id);
             let whole_runs = view.first_kept(&stream, retention, now_ms);
             let first_kept = retention.bytes.map(|bytes| Position(stream.end.0.saturating_sub(bytes)));
@@ -159,8 +169,8 @@ impl Maintenance {
             whole_runs.or(first_kept).map(|_| (id, Overdue { stream: id, whole_runs, first_kept }))
         };
 
-        let mut batch: BTreeMap<_, _> =
-            view.due_for_trim(now_ms).take(BATCH_SIZE).filter_map(&mut check).collect();
+        let due = due.next_batch(view, BATCH_SIZE, |after| view.due_for_trim(now_ms, after));
+        let mut batch: BTreeMap<_, _> = due.into_iter().filter_map(&mut check).collect();
         for id in view.watched_for_trim(*cursor).take(MAX_WATCHED) {
             if batch.len() == BATCH_SIZE {
                 break;
@@ -193,7 +203,9 @@ impl Maintenance {
             Some(start) => Some(self.inner.propose(Command::Trim { stream, start }).await?),
             None => None,
         };
-        if let Some(first_kept) = first_kept.filter(|_| boundary.is_some()) {
+        // A trim that a hold has refused is still due after the release.
+        let is_settled = boundary.is_some() && !matches!(outcome, Some(Outcome::Rejected(_)));
+        if is_settled && let Some(first_kept) = first_kept {
             self.trim_pass.lock().searched.insert(stream, first_kept);
         }
         Ok(outcome)

@@ -133,7 +133,7 @@ impl Inner {
 
     /// Skips the clock reads, which every reader would make for every append, if there is no TTL.
     fn renew_ttl(&self, stream: &OpenStream) {
-        if is_renewed_by_reads(stream.expiry) {
+        if is_renewed_by_reads(stream.refresh_expiry(&self.log.view())) {
             stream.usage.touch(self.latest_ms());
         }
     }

@@ -66,7 +66,7 @@ impl Inner {
             };
 
             // The stream may have expired while we waited for memory.
-            if stream.expiry != Expiry::Never && self.is_expired(stream) {
+            if stream.expiry() != Expiry::Never && self.is_expired(stream) {
                 continue;
             }
             let cluster_ms = self.latest_ms();
@@ -135,8 +135,7 @@ impl Inner {
     }
 
     pub(crate) fn is_ready(&self, stream: &OpenStream) -> bool {
-        stream.published().phase == Phase::Serving
-            && (stream.expiry == Expiry::Never || !self.is_expired(stream))
+        stream.published().phase == Phase::Serving && !self.is_expired(stream)
     }
 
     /// Reserves memory for a record, both in the WAL and until commit, if it is available now.
