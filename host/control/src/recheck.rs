@@ -7,7 +7,7 @@ use crate::evaluate::Topology;
 use futures_util::future::join_all;
 use headwater_node_env::count;
 use headwater_node_metadata::decision::PlacementCause;
-use headwater_node_metadata::{Command, NodeId, Outcome, Ownership, StreamId};
+use headwater_node_metadata::{Command, NodeId, Outcome, Ownership, StreamId, View};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ pub(crate) async fn transfers(controller: Arc<Controller>) {
 
         let pending = view.transfers().filter_map(|stream| Some((stream.clone(), stream.transfer?.target)));
         let unchecked: Vec<_> =
-            pending.filter(|(stream, target)| !view.is_approved(stream.id, *target)).collect();
+            pending.filter(|(stream, target)| !view.is_approved(stream, *target)).collect();
         for (stream, target) in unchecked {
             let name = stream.name.clone();
             let id = stream.id;
@@ -54,6 +54,7 @@ pub(crate) async fn transfers(controller: Arc<Controller>) {
 pub(crate) async fn refusals(controller: Arc<Controller>, me: NodeId) {
     let Controller { env, metadata, .. } = &*controller;
     let mut tried = Topology::default();
+    let mut tried_index = 0;
     let mut retry_at = Duration::ZERO;
     loop {
         env.clock.sleep(POLL_INTERVAL).await;
@@ -63,14 +64,24 @@ pub(crate) async fn refusals(controller: Arc<Controller>, me: NodeId) {
             continue;
         }
         let topology = Topology::of(&view);
-        if topology == tried && env.clock.monotonic() < retry_at {
-            continue;
-        }
-        let refused: Vec<_> = view.refused().collect();
-        if place(&controller, me, &refused).await {
-            (tried, retry_at) = (topology, env.clock.monotonic() + RETRY_INTERVAL);
+        if topology != tried || env.clock.monotonic() >= retry_at {
+            if place(&controller, me, &Vec::from_iter(view.refused())).await {
+                tried = topology;
+                tried_index = view.index();
+                retry_at = env.clock.monotonic() + RETRY_INTERVAL;
+            }
+        } else if view.evacuation_index() > tried_index
+            && place(&controller, me, &refused_and_relabelled(&view, tried_index)).await
+        {
+            tried_index = view.index();
         }
     }
+}
+
+/// The refused streams whose labels have changed after a log index.
+fn refused_and_relabelled(view: &View, after: u64) -> Vec<StreamId> {
+    let streams = view.refused().filter_map(|id| view.stream(id));
+    streams.filter(|stream| view.constraints_index_of(stream) > after).map(|stream| stream.id).collect()
 }
 
 /// Calls the policy locally first, so that a lasting refusal adds nothing to the log. Returns false on failure.

@@ -36,6 +36,7 @@ pub(crate) async fn run(controller: Arc<Controller>) {
             cache = Cache { constraints_index, expires: now + CACHE_TTL, ..Cache::default() };
         }
 
+        cache.forget_relabelled(&view);
         let Ok(found) = cache.scan(&controller, &view).await else { continue };
         let streams = found.count;
         let before = movement.balance.lock().violations.replace((constraints_index, found));
@@ -51,14 +52,28 @@ pub(crate) async fn run(controller: Arc<Controller>) {
 /// Results by stream and owner, so that a scan calls the policy only for new pairs.
 #[derive(Default)]
 struct Cache {
-    results: BTreeMap<(StreamId, NodeId), Result<(), Arc<str>>>,
+    results: BTreeMap<(StreamId, NodeId), Checked>,
     constraints_index: u64,
+    evacuation_index: u64,
     expires: Duration,
     /// The log index of the last scan.
     index: u64,
 }
 
+struct Checked {
+    /// The stream's constraints at the time.
+    basis: u64,
+    result: Result<(), Arc<str>>,
+}
+
 impl Cache {
+    fn forget_relabelled(&mut self, view: &View) {
+        if self.evacuation_index != view.evacuation_index() {
+            self.evacuation_index = view.evacuation_index();
+            self.results.retain(|(id, _), checked| checked.basis == view.basis(*id));
+        }
+    }
+
     async fn scan(
         &mut self,
         controller: &Controller,
@@ -72,14 +87,17 @@ impl Cache {
         for batch in unknown.chunks(BATCH_SIZE) {
             let batch = batch.to_vec();
             let results = controller.evaluate(view, move |view, placement| {
-                let check = |(id, node)| Some(((id, node), view.permits(placement, view.stream(id)?, node)));
+                let check = |(id, node)| {
+                    let result = view.permits(placement, view.stream(id)?, node);
+                    Some(((id, node), Checked { basis: view.basis(id), result }))
+                };
                 batch.into_iter().filter_map(check).collect::<Vec<_>>()
             });
             self.results.extend(results.await?);
         }
         let mut found = StreamSample::default();
         for key in open {
-            if let Some(Err(reason)) = self.results.get(&key) {
+            if let Some(Checked { result: Err(reason), .. }) = self.results.get(&key) {
                 found.push(key.0, reason);
             }
         }

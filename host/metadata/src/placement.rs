@@ -4,6 +4,7 @@
 
 use crate::decision::{Config, GroupRequest, Inputs, PlaceRequest, PlacementCause, Verdict};
 use crate::model::{Digest, NodeId, Stream, StreamId};
+use crate::prefix_labels::StreamLabels;
 use crate::records::Reported;
 use crate::state::State;
 use bytes::Bytes;
@@ -48,6 +49,8 @@ pub struct Subject {
     pub proposer: NodeId,
     /// Empty unless the policy requests labels.
     pub proposer_labels: BTreeMap<String, String>,
+    /// The labels of its prefixes. A policy receives only those that it requests.
+    pub labels: StreamLabels,
 }
 
 /// The node chosen for a stream.

@@ -6,7 +6,7 @@ use super::projection::{Member, Projection, Unit};
 use super::spread::{Queue, Tenants};
 use super::{Options, Plan, Scope, Settling, Step, movable, without_slots};
 use headwater_node_metadata::decision::{Decision, Trigger};
-use headwater_node_metadata::{Candidate, NodeId, Ownership, Placement, Stream, View};
+use headwater_node_metadata::{Candidate, NodeId, Ownership, Placement, Stream, StreamId, View};
 use std::collections::BTreeMap;
 
 /// Limit on the repetitions of a step whose moves can enable or rule out others.
@@ -19,7 +19,10 @@ pub(super) fn plan(view: &View, placement: &dyn Placement, options: &Options<'_>
     let Ok(units) = units(view, placement, options, scope) else { return Plan { timed_out: true, ..plan } };
     let mut tenants = Tenants::default();
     units.iter().flat_map(|unit| &unit.members).for_each(|it| tenants.add(&it.stream.name, it.node, 1));
-    let nodes = Projection::new(view, placement, options, &units);
+    let mut nodes = Projection::new(view, placement, options, &units);
+    if scope == Scope::Forbidden && view.relabelled_streams().is_some() {
+        nodes.add_other_groups(view);
+    }
     plan.missing.extend(options.traffic.missing.iter().filter(|_| plan.uses_traffic));
     let mut pass = Pass { view, placement, options, scope, nodes, units, tenants, moved: Vec::new(), plan };
     pass.plan.timed_out = pass.run().is_err();
@@ -32,34 +35,71 @@ fn check_time(options: &Options<'_>) -> Result<(), Timeout> {
     if (options.has_time)() { Ok(()) } else { Err(Timeout) }
 }
 
-/// The streams that may move, cheapest first on each node. Pending transfers count at their target.
+/// The streams that may move, each with its node. Pending transfers count at their target.
+fn streams<'a>(
+    view: &'a View,
+    options: &Options<'_>,
+    scope: Scope,
+) -> Result<Vec<(&'a Stream, NodeId)>, Timeout> {
+    let nodes = match (scope, view.relabelled_streams()) {
+        (Scope::All, _) => {
+            Vec::from_iter(view.choices().into_iter().map(|it| it.id).chain(without_slots(view)))
+        }
+        (Scope::Forbidden, None) => Vec::from_iter(view.registered_nodes().map(|node| node.id)),
+        (Scope::Forbidden, Some(relabelled)) => return movable_among(view, options, relabelled),
+    };
+
+    let mut streams = Vec::new();
+    for node in nodes {
+        check_time(options)?;
+        let coming = view.coming(node).filter_map(|id| view.stream(id));
+        streams.extend(movable(view, node).into_iter().chain(coming).map(|stream| (&**stream, node)));
+    }
+    Ok(streams)
+}
+
+/// Like [`streams`], but its cost does not depend on the rest of the cluster.
+fn movable_among<'a>(
+    view: &'a View,
+    options: &Options<'_>,
+    ids: impl Iterator<Item = StreamId>,
+) -> Result<Vec<(&'a Stream, NodeId)>, Timeout> {
+    let mut streams = BTreeMap::new();
+    for id in ids {
+        check_time(options)?;
+        if let Some(node) = view.destination_of(id)
+            && view.session_of(node).is_some()
+            && let Some(stream) = view.stream(id)
+            && !stream.deleted
+            && view.waits_for_recovery(stream).is_none()
+        {
+            streams.insert(id, (&**stream, node));
+        }
+    }
+    Ok(streams.into_values().collect())
+}
+
+/// The [`streams`] by group.
 fn units<'a>(
     view: &'a View,
     placement: &dyn Placement,
     options: &Options<'_>,
     scope: Scope,
 ) -> Result<Vec<Unit<'a>>, Timeout> {
-    let nodes = match scope {
-        Scope::All => Vec::from_iter(view.choices().into_iter().map(|it| it.id).chain(without_slots(view))),
-        Scope::Forbidden => Vec::from_iter(view.registered_nodes().map(|node| node.id)),
-    };
     let mut units = Vec::new();
     let mut groups = BTreeMap::new();
     let has_groups = view.inputs(placement).groups;
-    for node in nodes {
-        let coming = view.coming(node).filter_map(|id| view.stream(id));
-        for stream in movable(view, node).into_iter().chain(coming) {
-            check_time(options)?;
-            let named = if has_groups { view.group_of(placement, stream) } else { Ok(None) };
-            let is_faulty = named.is_err();
-            let group = named.unwrap_or_default();
-            let next = units.len();
-            let at = group.clone().map_or(next, |prefix| *groups.entry(prefix).or_insert(next));
-            if at == next {
-                units.push(Unit { group, is_faulty, ..Unit::default() });
-            }
-            units[at].push(stream, node, options);
+    for (stream, node) in streams(view, options, scope)? {
+        check_time(options)?;
+        let named = if has_groups { view.group_of(placement, stream) } else { Ok(None) };
+        let is_faulty = named.is_err();
+        let group = named.unwrap_or_default();
+        let next = units.len();
+        let at = group.clone().map_or(next, |prefix| *groups.entry(prefix).or_insert(next));
+        if at == next {
+            units.push(Unit { group, is_faulty, ..Unit::default() });
         }
+        units[at].push(stream, node, options);
     }
     Ok(units)
 }

@@ -36,10 +36,11 @@ pub(crate) struct Damping {
 impl Damping {
     /// Whether the stream must stay for now. If so, counts it in `plan`.
     pub(super) fn holds(&self, view: &View, stream: StreamId, violates: bool, plan: &mut Plan) -> bool {
-        let returns = returns(view, stream);
+        let changed = view.stream(stream).map_or(0, |stream| view.constraints_index_of(stream));
+        let returns = returns(view, stream, changed);
         let cooldown = view.auto_rebalance().cooldown.saturating_mul(BACKOFF.saturating_pow(returns));
         let cooling = view.history(stream).last().is_some_and(|last| {
-            let newly_forbidden = violates && last.index < view.constraints_index();
+            let newly_forbidden = violates && last.index < changed;
             // The absolute difference keeps a clock that was far ahead from pinning the stream.
             let age = Duration::from_millis(self.now_ms.abs_diff(last.at_ms));
             let voluntary = matches!(last.trigger, Trigger::Rebalance | Trigger::Manual | Trigger::Forced);
@@ -57,12 +58,12 @@ impl Damping {
     }
 }
 
-/// How often consecutive rebalances under the current constraints moved a stream to a node that it had left.
-fn returns(view: &View, stream: StreamId) -> u32 {
+/// How often consecutive rebalances after the log index `changed` moved a stream to a node that it had left.
+fn returns(view: &View, stream: StreamId, changed: u64) -> u32 {
     let mut left = Vec::new();
     let mut returns = 0;
     for event in view.history(stream) {
-        if event.trigger == Trigger::Rebalance && event.index > view.constraints_index() {
+        if event.trigger == Trigger::Rebalance && event.index > changed {
             returns += u32::from(left.contains(&event.decision.node));
             left.push(event.from);
         } else {

@@ -1,7 +1,7 @@
 //! The cluster as it will be after the transfers planned so far, and the streams that move as one.
 
 use super::{Options, measured_loads, projected_candidates};
-use headwater_node_metadata::decision::{Context, Decision, Group, NodeContext, Rates, Traffic};
+use headwater_node_metadata::decision::{Context, Decision, Group, Inputs, NodeContext, Rates, Traffic};
 use headwater_node_metadata::{Candidate, Needs, NodeId, Placement, Reported, Stream, View};
 use headwater_node_stream::StreamLoad;
 use std::cmp::Reverse;
@@ -101,6 +101,14 @@ impl Projection {
             node.load = loads.get(&node.id).copied().or(node.load).filter(|_| inputs.traffic);
         }
         Projection { candidates: projected_candidates(view), contexts, has_traffic: inputs.traffic }
+    }
+
+    /// Counts the groups outside the units too, if those are only a part of the cluster.
+    pub(crate) fn add_other_groups(&mut self, view: &View) {
+        let recorded = view.context_for(Needs::default(), Inputs::default(), None).nodes;
+        for (node, recorded) in self.contexts.iter_mut().zip(recorded) {
+            node.groups = node.groups.max(recorded.groups);
+        }
     }
 
     pub(crate) fn candidate(&self, node: NodeId) -> Option<&Candidate> {

@@ -114,12 +114,7 @@ impl Rebalancer {
 
     /// The command that ends the evacuation, if the last plan found it complete.
     pub(crate) fn end_of_evacuation(&self, view: &View) -> Option<Command> {
-        let is_current = self.inputs.1 == Topology::of(view);
-        if view.is_evacuating() && self.evacuation.is_complete && is_current {
-            Some(Command::EndEvacuation { basis: view.constraints_index() })
-        } else {
-            None
-        }
+        if self.inputs.1 == Topology::of(view) { self.evacuation.end(view) } else { None }
     }
 
     pub(crate) fn damping(&mut self, view: &View, now: Duration, now_ms: u64) -> Damping {
@@ -247,8 +242,14 @@ fn problem(view: &View, plan: &Plan) -> Option<String> {
     }
 }
 
-/// Whether the stream is still where the plan found it.
+/// Whether the stream is still where the plan found it, with the same labels.
 fn is_current(view: &View, step: &Step) -> bool {
+    if let Command::TransferChecked { stream, basis, .. } = step.command
+        && basis != view.basis(stream)
+    {
+        return false;
+    }
+
     view.stream(step.transfer.stream).is_some_and(|stream| {
         matches!(stream.ownership, Ownership::Placed(_) | Ownership::Opened(_))
             && stream.ownership.last_node() == Some(step.transfer.source)

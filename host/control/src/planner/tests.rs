@@ -4,7 +4,7 @@ use super::*;
 use headwater_node_metadata::decision::{PlaceRequest, Settings, Verdict};
 use headwater_node_metadata::testing::{Cluster, session, slots, three};
 use headwater_node_metadata::{
-    Digest, Entry, NativePlacement, Needs, Outcome, Position, Rejection, sha256, version,
+    Digest, Entry, LabelChange, NativePlacement, Needs, Outcome, Position, Rejection, sha256, version,
 };
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -245,4 +245,68 @@ fn a_blocked_evacuation_does_not_ask_the_policy_again_while_the_cluster_is_idle(
     for second in 1..3600 {
         rebalancer.tick(Duration::from_secs(second), &view, &must_not_run, &NO_TRAFFIC);
     }
+}
+
+/// Requires the node that the stream's label names. It must not be asked about a stream without one.
+const LABELLED_NODE: Policy = Policy(|request| {
+    let required = request.subject.labels.get("node").expect("the policy was asked about another prefix");
+    first(request, |candidate| candidate.id.to_string() == required)
+});
+
+/// Three nodes with two streams each, and no evacuation.
+fn evacuated() -> Cluster {
+    let mut cluster = cluster([2, 2, 2]);
+    let basis = cluster.state.evacuation_index();
+    apply(&mut cluster, 1, Command::EndEvacuation { basis });
+    cluster
+}
+
+fn require_node(cluster: &mut Cluster, prefix: &str, node: u64) {
+    let set = [("node".to_owned(), node.to_string())].into();
+    let change = LabelChange { prefix: prefix.into(), set, ..LabelChange::default() };
+    apply(cluster, 1, Command::SetLabels { change, ignored_by: None, basis: None });
+}
+
+#[test]
+fn the_evacuation_of_a_prefix_visits_only_its_streams() {
+    let mut cluster = evacuated();
+    require_node(&mut cluster, "/1", 3);
+    require_node(&mut cluster, "/1/0", 2);
+    assert_eq!(targets(&evacuation(&cluster, &LABELLED_NODE)), [2, 3]);
+}
+
+#[test]
+fn a_blocked_prefix_does_not_delay_the_evacuation_of_another() {
+    let mut cluster = evacuated();
+    let mut rebalancer = Rebalancer::default();
+    require_node(&mut cluster, "/1", 9);
+    assert!(rebalancer.tick(Duration::ZERO, &cluster.state.view(), &LABELLED_NODE, &NO_TRAFFIC).is_empty());
+
+    require_node(&mut cluster, "/2", 3);
+    let steps = rebalancer.tick(Duration::from_secs(2), &cluster.state.view(), &LABELLED_NODE, &NO_TRAFFIC);
+    assert_eq!(steps[0].transfer.target, NodeId(3));
+}
+
+#[test]
+fn a_change_after_the_last_plan_is_still_evacuated() {
+    let mut cluster = evacuated();
+    let mut rebalancer = Rebalancer::default();
+    require_node(&mut cluster, "/1", 1);
+    assert!(rebalancer.tick(Duration::ZERO, &cluster.state.view(), &LABELLED_NODE, &NO_TRAFFIC).is_empty());
+
+    require_node(&mut cluster, "/2", 3);
+    let end = rebalancer.end_of_evacuation(&cluster.state.view()).unwrap();
+    apply(&mut cluster, 1, end);
+    assert_eq!(rebalancer.end_of_evacuation(&cluster.state.view()), None);
+    assert_eq!(targets(&evacuation(&cluster, &LABELLED_NODE)), [3, 3]);
+}
+
+#[test]
+fn moves_that_labels_demand_are_not_reported_as_unstable() {
+    let mut cluster = cluster([1, 0, 0]);
+    for target in [2, 1, 2, 1] {
+        require_node(&mut cluster, "/1", target);
+        transfer(&mut cluster, target, Trigger::Rebalance);
+    }
+    assert_eq!(automatic(&cluster, &LABELLED_NODE, 1).unstable.count, 0);
 }

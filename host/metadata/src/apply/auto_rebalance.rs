@@ -2,7 +2,7 @@
 
 use super::{Apply, CommandResult, Done};
 use crate::auto_rebalance::AutoRebalance;
-use crate::command::Answer;
+use crate::command::{Answer, Rejection};
 
 impl Apply<'_> {
     pub(super) fn set_auto_rebalance(&mut self, settings: AutoRebalance) -> Done {
@@ -11,12 +11,14 @@ impl Apply<'_> {
     }
 
     pub(super) fn end_evacuation(&mut self, basis: u64) -> CommandResult {
-        self.check_basis(basis)?;
-        if !self.state.is_evacuating() {
+        if basis < self.state.constraints_index() {
+            return Err(Rejection::StaleDecision);
+        }
+        if !self.state.is_evacuating_through(basis) {
             return Ok(Done::Redundant(Answer::Done));
         }
 
-        self.state.deployment.added.is_evacuating = false;
+        self.state.end_evacuation(basis);
         Ok(Done::Applied(Answer::Done))
     }
 }

@@ -24,7 +24,7 @@ impl Apply<'_> {
             return Err(Rejection::Damaged(stream.end));
         }
         if self.state.is_enforced() {
-            self.check_basis(basis.ok_or(Rejection::StaleDecision)?)?;
+            self.check_basis(id, basis.ok_or(Rejection::StaleDecision)?)?;
         }
 
         let from = stream.ownership.last_node();

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 /// A decision that the proposer has made, and that its command carries.
 pub(super) struct Carried<'a> {
-    /// The constraints index at which it decided.
+    /// The constraints under which it decided.
     pub basis: u64,
     pub decision: &'a Decision,
     pub added: &'a DecisionExtension,
@@ -45,13 +45,13 @@ impl Apply<'_> {
         }
 
         let incumbent = self.state.incumbent(stream);
-        if let Some(node) = incumbent.filter(|node| self.state.is_approved(id, *node)) {
+        if let Some(node) = incumbent.filter(|node| self.state.is_approved(stream, *node)) {
             return Ok(Done::Redundant(Answer::Owner(node)));
         }
 
         let candidates = self.state.choices();
         let FinalDecision { decision, group, is_checked } = match carried {
-            Some(carried) => self.adopt(carried, incumbent, &candidates)?,
+            Some(carried) => self.adopt(id, carried, incumbent, &candidates)?,
             None if self.state.proposer_decides() => return Err(Rejection::StaleDecision),
             None => {
                 let (decision, group) =
@@ -68,7 +68,7 @@ impl Apply<'_> {
             None => (Ownership::Refused(from), Answer::PlacementRefused(decision.reason.clone())),
             Some(node) if incumbent == Some(node) => {
                 if is_checked {
-                    self.approve(id, node);
+                    self.state.approve(id, node);
                 }
                 self.state.join_group(id, group);
                 return Ok(Done::Applied(Answer::Placed { node, by }));
@@ -85,7 +85,7 @@ impl Apply<'_> {
                 );
                 self.state.loads.modify(&node, |reported| reported.placed_since += 1);
                 if is_checked {
-                    self.approve(id, node);
+                    self.state.approve(id, node);
                 }
                 (Ownership::Placed(node), Answer::Placed { node, by })
             }
@@ -123,12 +123,13 @@ impl Apply<'_> {
     /// Accepts the proposer's decision unless it is stale. A home that the group has got since then wins.
     fn adopt(
         &self,
+        id: StreamId,
         carried: Carried<'_>,
         incumbent: Option<NodeId>,
         candidates: &[Candidate],
     ) -> Result<FinalDecision, Rejection> {
         let Carried { basis, decision, added } = carried;
-        self.check_basis(basis)?;
+        self.check_basis(id, basis)?;
         if !self.is_available(decision.node, incumbent, candidates) {
             return Err(Rejection::StaleDecision);
         }
@@ -176,16 +177,9 @@ impl Apply<'_> {
         nodes.iter().copied().find(unseen).filter(|_| !nodes.contains(&node))
     }
 
-    /// Fails if the policy or a label has changed since the proposer decided.
-    pub(super) fn check_basis(&self, basis: u64) -> Result<(), Rejection> {
-        if basis == self.state.constraints_index() { Ok(()) } else { Err(Rejection::StaleDecision) }
-    }
-
-    /// Lets `node` open the stream until the constraints change.
-    pub(super) fn approve(&mut self, id: StreamId, node: NodeId) {
-        if self.state.is_enforced() {
-            self.state.approvals.insert(id, node);
-        }
+    /// Fails if the policy, a node's label or one of the stream's has changed since the proposer decided.
+    pub(super) fn check_basis(&self, id: StreamId, basis: u64) -> Result<(), Rejection> {
+        if basis == self.state.basis(id) { Ok(()) } else { Err(Rejection::StaleDecision) }
     }
 
     /// Adds a decision to the stream's history.

@@ -121,7 +121,7 @@ impl State {
         self.ids_at_or_below(prefix).filter_map(|id| self.stream(id)).filter(|stream| !stream.deleted)
     }
 
-    fn ids_at_or_below(&self, prefix: &str) -> impl Iterator<Item = StreamId> + use<'_> {
+    pub(crate) fn ids_at_or_below(&self, prefix: &str) -> impl Iterator<Item = StreamId> + use<'_> {
         self.resolve(prefix).into_iter().chain(self.resolve_prefix(
             format!("{prefix}/").into(),
             None,
@@ -135,12 +135,17 @@ impl State {
         let counts = |id: &StreamId| self.version >= V19 || self.stream(*id).is_some_and(|it| !it.deleted);
         let searched = self.ids_at_or_below(prefix).filter(counts).take(MAX_SEARCHED);
         let unrecorded = searched.filter(|id| self.groups.members.get(id).is_none());
-        unrecorded.filter_map(|id| match self.streams.loaded_stream(id) {
+        unrecorded.filter_map(|id| self.destination_of(id))
+    }
+
+    /// Like [`Stream::destination`], but reads nothing from the disk.
+    pub fn destination_of(&self, id: StreamId) -> Option<NodeId> {
+        match self.streams.loaded_stream(id) {
             Some(stream) => stream.destination(),
             None => {
                 self.derived.placed.iter().find(|(_, placed)| placed.contains(&id)).map(|(node, _)| *node)
             }
-        })
+        }
     }
 
     /// Where a group is. It has no traffic.

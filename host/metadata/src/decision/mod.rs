@@ -1,5 +1,6 @@
 //! Placement decisions with configuration, refusals and reasons. See `docs/design/placement.md`.
 
+mod approvals;
 mod context;
 mod evacuation;
 mod evaluate;
@@ -9,10 +10,11 @@ pub(crate) mod history;
 mod preview;
 pub(crate) mod settings;
 
+pub(crate) use approvals::Approval;
 pub use context::{
     Context, Group, GroupRequest, Inputs, NodeContext, PlacementCause, Rates, Traffic, group_prefix,
 };
-pub(crate) use evacuation::Forced;
+pub(crate) use evacuation::{Forced, Relabelled};
 pub use groups::MAX_SEARCHED;
 pub(crate) use groups::{Groups, Member};
 pub use harm::Harm;

@@ -151,7 +151,7 @@ fn a_restore_approves_nothing() {
     let stream = cluster.create(ONE, "/a");
     placed(cluster.place(ONE, stream));
     let restored = cluster.state.into_restored(NodeId(3));
-    assert!(restored.is_enforced() && !restored.is_approved(stream, NodeId(3)));
+    assert!(restored.is_enforced() && !restored.is_approved(restored.stream(stream).unwrap(), NodeId(3)));
 }
 
 #[test]

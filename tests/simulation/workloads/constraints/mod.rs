@@ -1,5 +1,8 @@
 //! The constraints workload: `require` and `together` rules under kills, drains, shutdowns, label changes and policy swaps.
+//!
+//! In its second form, the labels of prefixes decide what a stream requires.
 
+mod labels;
 mod oracle;
 
 use crate::harness::{Cluster, NODES, client_url, machine, sleep_ms};
@@ -32,10 +35,18 @@ pub fn simulate(seed: u64, options: Options) -> Report {
     report_of(seed, options, async |cluster| Simulation::start(seed, cluster, options.bug).await.run().await)
 }
 
+/// Runs one seed in which the labels of prefixes keep changing.
+pub fn simulate_labels(seed: u64, options: Options) -> Report {
+    report_of(seed, options, async |cluster| {
+        Simulation { has_labels: true, ..Simulation::start(seed, cluster, options.bug).await }.run().await
+    })
+}
+
 struct Simulation {
     cluster: Cluster,
     random: Random,
     bug: Option<&'static str>,
+    has_labels: bool,
     oracle: Arc<Mutex<Oracle>>,
     observers: BTreeMap<u64, AbortHandle>,
 }
@@ -55,7 +66,14 @@ impl Simulation {
         }
         cluster.bootstrap(3).await;
         cluster.assert_converged().await;
-        Simulation { cluster, random, bug, oracle: Arc::default(), observers: BTreeMap::new() }
+        Simulation {
+            cluster,
+            random,
+            bug,
+            has_labels: false,
+            oracle: Arc::default(),
+            observers: BTreeMap::new(),
+        }
     }
 
     async fn run(mut self) -> Result<()> {
@@ -69,6 +87,7 @@ impl Simulation {
         })
         .await?;
         self.activate_rules(true).await?;
+        self.reset_labels().await?;
         for prefix in ["/a/1/", "/b/2/"] {
             self.cluster.open_on_create(prefix).await;
         }
@@ -86,7 +105,9 @@ impl Simulation {
         for (node, label) in NODES.into_iter().zip(KINDS) {
             self.set_node(node, Some(label), None).await?;
         }
+        self.reset_labels().await?;
         self.join_groups().await?;
+        self.evacuate_prefixes().await?;
         for stream in STREAMS {
             self.cluster.append(1, stream, "last\n").await;
             let content = self.cluster.read(2, stream).await;
@@ -146,15 +167,25 @@ impl Simulation {
         }
         for _ in 0..self.random.below(3) {
             self.change_constraints().await?;
-            sleep_ms(self.random.below(500)).await;
+            self.pause(500).await?;
         }
-        sleep_ms(self.random.below(2_500)).await;
+        self.pause(2_500).await?;
         if is_down {
             self.cluster.start(node).await;
             self.observe(node);
         }
         self.set_node(node, None, Some(false)).await?;
-        sleep_ms(self.random.below(1_000)).await;
+        self.pause(1_000).await
+    }
+
+    /// Lets up to `longest_ms` pass.
+    async fn pause(&mut self, longest_ms: u64) -> Result<()> {
+        let duration_ms = self.random.below(longest_ms);
+        if self.has_labels {
+            return self.change_labels_for(duration_ms).await;
+        }
+
+        sleep_ms(duration_ms).await;
         Ok(())
     }
 
@@ -177,9 +208,12 @@ impl Simulation {
     async fn activate_rules(&mut self, together: bool) -> Result<()> {
         let rule = |prefix| {
             let kind = self.choose(&KINDS);
-            format!(
-                "[[place]]\nprefix = {prefix:?}\nrequire = {{ kind = {kind:?} }}\ntogether = {together}\n"
-            )
+            let constraint = if self.has_labels {
+                "same = ['kind']".into()
+            } else {
+                format!("require = {{ kind = {kind:?} }}")
+            };
+            format!("[[place]]\nprefix = {prefix:?}\n{constraint}\ntogether = {together}\n")
         };
         let config = Config::new(&["/a/", "/b/"].map(rule).concat());
         let on_failure = self.choose(&[OnFailure::Fallback, OnFailure::Refuse]);

@@ -11,8 +11,10 @@ use std::sync::Arc;
 /// The constraints from one log index on.
 #[derive(Debug)]
 struct Rules {
-    /// The `kind` label that each prefix requires.
-    required: Vec<(String, String)>,
+    /// The `kind` label that each prefix requires. `None` requires the stream's own.
+    required: Vec<(String, Option<String>)>,
+    /// The `kind` labels of prefixes, each with a trailing slash.
+    labelled: Vec<(String, String)>,
     kinds: BTreeMap<NodeId, String>,
     together: bool,
 }
@@ -22,15 +24,27 @@ impl Rules {
         let config: toml::Table = toml::from_str(view.policy_settings().config.text()).unwrap();
         let text = |value: &toml::Value| value.as_str().unwrap().to_owned();
         let rules = config.get("place").into_iter().flat_map(|rules| rules.as_array().unwrap());
+        let kind = |rule: &toml::Value| rule.get("require").map(|required| text(&required["kind"]));
+        let labelled = view.labelled_prefixes("", None);
         Rules {
-            required: rules.map(|rule| (text(&rule["prefix"]), text(&rule["require"]["kind"]))).collect(),
+            required: rules.map(|rule| (text(&rule["prefix"]), kind(rule))).collect(),
+            labelled: labelled
+                .filter_map(|(prefix, labels)| Some((format!("{prefix}/"), labels.get("kind")?.to_owned())))
+                .collect(),
             kinds: view.nodes().map(|node| (node.id, node.labels["kind"].clone())).collect(),
             together: view.policy_settings().config.text().contains("together = true"),
         }
     }
 
     fn permit(&self, stream: &str, node: NodeId) -> bool {
-        self.required.iter().all(|(prefix, kind)| !stream.starts_with(prefix) || self.kinds[&node] == *kind)
+        let mut rules = self.required.iter().filter(|(prefix, _)| stream.starts_with(prefix));
+        rules.all(|(_, kind)| kind.as_ref().or(self.kind_of(stream)) == Some(&self.kinds[&node]))
+    }
+
+    fn kind_of(&self, stream: &str) -> Option<&String> {
+        let path = format!("{stream}/");
+        let covering = self.labelled.iter().filter(|(prefix, _)| path.starts_with(prefix));
+        covering.max_by_key(|(prefix, _)| prefix.len()).map(|(_, kind)| kind)
     }
 }
 
@@ -55,12 +69,13 @@ pub struct Oracle {
 impl Oracle {
     /// Records what happened between two views of one node.
     pub fn observe(&mut self, before: &View, after: &View) {
-        self.rules.entry(after.constraints_index()).or_insert_with(|| Rules::of(after));
+        self.rules.entry(after.evacuation_index()).or_insert_with(|| Rules::of(after));
         self.observe_groups(before, after);
         for stream in after.streams_by_name(None, "") {
             let grant = |first, last, node| Grant { first, last, stream: stream.name.clone(), node };
             for event in after.history(stream.id).iter().filter(|event| event.index > before.index()) {
                 match event.decision.node {
+                    Some(_) if may_be_unchecked(before, after, event) => continue,
                     Some(node) => self.grants.insert(grant(event.index, event.index, node)),
                     None => self.refusals.insert(event.index),
                 };
@@ -75,9 +90,9 @@ impl Oracle {
 
     /// Checks the placements of a single entry. A proposer that decides may not have seen `before`.
     fn observe_groups(&mut self, before: &View, after: &View) {
-        let (index, rules) = (after.index(), &self.rules[&after.constraints_index()]);
+        let (index, rules) = (after.index(), &self.rules[&after.evacuation_index()]);
         if index != before.index() + 1
-            || index == after.constraints_index()
+            || index == after.evacuation_index()
             || !rules.together
             || before.proposer_decides()
         {
@@ -132,6 +147,25 @@ impl Oracle {
         );
         Ok(())
     }
+}
+
+/// While proposers decide, apply sends a stream to a new home of its group without asking the policy. Labels can forbid
+/// that node to one stream of the group, which then must not be opened there.
+fn may_be_unchecked(before: &View, after: &View, event: &Event) -> bool {
+    let proposer_decides = before.proposer_decides() || after.proposer_decides();
+    proposer_decides
+        && after.labelled_prefix_count() > 0
+        && event.decision.reason.starts_with("with its group")
+}
+
+/// A stream that is open on a node that the rules forbid.
+pub fn misplaced(view: &View) -> Option<Arc<str>> {
+    let rules = Rules::of(view);
+    let is_misplaced = |stream: &Stream| match stream.ownership {
+        Ownership::Opened(session) => !rules.permit(&stream.name, session.node),
+        _ => false,
+    };
+    view.streams_by_name(None, "").find(|stream| is_misplaced(stream)).map(|stream| stream.name.clone())
 }
 
 /// The other streams whose names have the same first two segments.
