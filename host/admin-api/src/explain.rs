@@ -5,6 +5,7 @@ use crate::routes::RouteDecision;
 use crate::streams::Stream;
 use crate::string_enum::string_enum;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 use url::form_urlencoded;
@@ -15,6 +16,9 @@ use utoipa::{IntoParams, ToSchema};
 pub struct Explanation {
     /// The stream, with its owner and any pending transfer.
     pub stream: Stream,
+    /// The labels that it has from its prefixes.
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
     /// The decision behind its current owner or refusal. Null if none is recorded.
     pub chosen: Option<PlacementEvent>,
     /// Up to 5 recent decisions, oldest first.

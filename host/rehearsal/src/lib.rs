@@ -10,6 +10,7 @@
 
 mod causes;
 mod groups;
+mod label_change;
 mod layout;
 mod made_up;
 mod moves;
@@ -28,6 +29,7 @@ mod stream_requests;
 pub mod timeline;
 
 pub use causes::likely_causes;
+pub use label_change::label_change;
 pub use node_change::node_change;
 pub use outages::{OutageOptions, has_zones};
 pub use permissions::lifted_constraints;

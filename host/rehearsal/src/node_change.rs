@@ -41,11 +41,8 @@ pub fn node_change(
     findings.try_each(cases, name, has_time, |_, case| {
         report.forbidden += u64::from(becomes_forbidden(&planner, before, after, &case.stream));
 
-        let previous = case.stream.ownership.last_node();
-        let ownership = previous.map_or(Ownership::Unplaced, Ownership::Released);
-        let stream = Stream { ownership, ..Stream::clone(&case.stream) };
-        let trigger = if previous.is_some() { Trigger::Revival } else { Trigger::FirstUse };
-        let proposer = case.proposer.or(previous).unwrap_or(node);
+        let (stream, trigger) = as_released(&case.stream);
+        let proposer = case.proposer.or(stream.ownership.last_node()).unwrap_or(node);
         let decision = after.decide(&planner, proposer, &stream, &layout.candidates, trigger);
         if let Some(chosen) = decision.node {
             layout.add(chosen, None);
@@ -60,8 +57,21 @@ pub fn node_change(
     Findings { outages: vec![report], ..findings }
 }
 
+/// The stream after its next release, and why it is then placed.
+pub(super) fn as_released(stream: &Stream) -> (Stream, Trigger) {
+    let previous = stream.ownership.last_node();
+    let ownership = previous.map_or(Ownership::Unplaced, Ownership::Released);
+    let trigger = if previous.is_some() { Trigger::Revival } else { Trigger::FirstUse };
+    (Stream { ownership, ..stream.clone() }, trigger)
+}
+
 /// Any owner counts, because a policy may judge a node by the labels of the others.
-fn becomes_forbidden(placement: &dyn Placement, before: &View, after: &View, stream: &Stream) -> bool {
+pub(super) fn becomes_forbidden(
+    placement: &dyn Placement,
+    before: &View,
+    after: &View,
+    stream: &Stream,
+) -> bool {
     let Effective::Opened(owner) = before.effective(stream) else { return false };
     after.permits(placement, stream, owner.node).is_err()
         && before.permits(placement, stream, owner.node).is_ok()

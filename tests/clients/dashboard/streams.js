@@ -53,6 +53,14 @@ await inBrowser(async (page) => {
   assert.equal(await page.title(), "Streams · Headwater")
   await fitsPhone(page)
 
+  step("labels are text")
+  await admin("labels", { prefix: "/", set: { plan: "free", note: HTML } })
+  await admin("labels", { prefix: "/odd/", set: { plan: "x".repeat(128) } })
+  await sees(card(page, "Stream"), `plan=${"x".repeat(128)}`)
+  await sees(card(page, "Stream"), `note=${HTML}`)
+  assert.equal(await page.locator("main").locator("img, script").count(), 0)
+  await fitsPhone(page)
+
   step("transfer")
   const { owner } = await admin(`streams${NAME}`)
   const target = 3 - owner

@@ -47,7 +47,7 @@ fn the_policy_of_the_readme_is_tested_and_swapped_in() {
         let page = std::fs::read_to_string(root.join("README.md"))?;
         let (_, section) = page.split_once("### 2. Test a policy").context("the section is missing")?;
         let blocks = section.split("```").skip(1).step_by(2).filter_map(|block| block.split_once('\n'));
-        let [("sh", create), ("rust", policy), ("toml", scenario), ("sh", test), ("sh", swap)] =
+        let [("sh", create), ("rust", policy), ("toml", scenario), ("sh", test), ("sh", swap), ("sh", label)] =
             Vec::from_iter(blocks)[..]
         else {
             anyhow::bail!("the section has other code blocks");
@@ -59,7 +59,7 @@ fn the_policy_of_the_readme_is_tested_and_swapped_in() {
         );
         let step_1 = "headwater create /hello && headwater append /hello 'first line'";
         let printed =
-            run_script(&cluster, &["set -ex", step_1, create, &files, test, swap].join("\n")).await?;
+            run_script(&cluster, &["set -ex", step_1, create, &files, test, swap, label].join("\n")).await?;
         ensure!(
             printed.contains("/paid/a: node 2 -> 3") && printed.contains("1 stream will move"),
             "{printed}"
@@ -69,6 +69,7 @@ fn the_policy_of_the_readme_is_tested_and_swapped_in() {
         ensure!(printed.contains("basic.toml: 3 of 3 cases"), "{printed}");
         ensure!(printed.contains("node 3, by tiers"), "{printed}");
         ensure!(printed.contains("the emptiest node of its tier"), "{printed}");
+        ensure!(printed.contains("plan=pro region=eu status=suspended"), "{printed}");
         Ok(())
     });
 }

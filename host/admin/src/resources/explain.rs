@@ -60,6 +60,7 @@ pub(crate) async fn get(
     streams::add_uncommitted_close(&state, stream, &mut described).await;
     Ok(Json(Explanation {
         stream: described,
+        labels: view.labels_of(stream).to_map(),
         chosen: deciding_event(&view, stream).map(|event| describe_event(&view, event)),
         history: view.history(stream.id).iter().map(|event| describe_event(&view, event)).collect(),
         now,

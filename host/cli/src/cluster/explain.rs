@@ -4,6 +4,7 @@ use crate::client::{AdminClient, decode};
 use crate::output::format::{cell, sanitize, short_digest};
 use crate::output::{out, print_file, print_json, print_table};
 use crate::paths;
+use crate::tenants;
 use headwater_node_admin_api::explain::{
     Decider, DecisionQuery, DecisionScenario, ExplainQuery, Explanation, NodeExplanation, NodeVerdict,
     PlacementDecision, PlacementEvent,
@@ -23,8 +24,12 @@ pub(crate) async fn run(
         return Ok(());
     }
 
-    let Explanation { stream, chosen, history, now, violation, group, node, rejections } = decode(&body)?;
+    let Explanation { stream, labels, chosen, history, now, violation, group, node, rejections } =
+        decode(&body)?;
     out!("stream    {}", sanitize(&stream.name));
+    if !labels.is_empty() {
+        out!("labels    {}", tenants::labels::describe(&labels));
+    }
     match (stream.owner, stream.last_owner) {
         (Some(node), _) => out!("owner     node {node} ({})", cell(stream.ownership)),
         (None, Some(node)) => out!("owner     none (last on node {node})"),

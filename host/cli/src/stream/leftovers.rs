@@ -4,11 +4,13 @@ use crate::client::{AdminClient, AdminFlags, decode};
 use crate::credentials::CaArgs;
 use crate::node_address::{DEFAULT_URL, NodeAddress};
 use crate::output::format::{plural, sanitize};
+use crate::tenants::labels;
 use crate::{paths, secrets};
 use anyhow::Result;
 use bytes::Bytes;
 use clap::Args;
 use headwater_node_admin_api::defaults::DefaultsList;
+use headwater_node_admin_api::labels::{LabelQuery, LabelReport};
 use headwater_node_admin_api::tenants::QuotaList;
 use headwater_node_admin_api::tokens::TokenList;
 use headwater_node_env::Env;
@@ -24,7 +26,7 @@ const NAMED: usize = 20;
 /// The admin API to ask.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct LeftoverArgs {
-    /// With --prefix, the admin API that lists the tokens, defaults and quotas left under it.
+    /// With --prefix, the admin API that lists the tokens, defaults, quotas and labels left under it.
     /// Defaults to `http://127.0.0.1:4537` if --url has its default.
     #[arg(long, env = "HEADWATER_ADMIN_URL", value_name = "URL")]
     pub admin: Option<String>,
@@ -40,7 +42,7 @@ pub(crate) async fn report(env: &Env, prefix: &str, node_url: &str, ca: &CaArgs,
     if url.is_default && node_url != DEFAULT_URL {
         let stream = own_stream(prefix).map(|name| format!(", as does any stream {}", paths::display(name)));
         return note!(
-            "Any tokens, defaults and quotas remain{}. To list them, add --admin URL.",
+            "Any tokens, defaults, quotas and labels remain{}. To list them, add --admin URL.",
             stream.unwrap_or_default()
         );
     }
@@ -87,6 +89,20 @@ async fn find(client: &AdminClient, prefix: &str) -> Result<Vec<String>> {
         let quotas = quotas.into_iter().filter(|it| is_under(&it.prefix));
         let quotas = quotas.map(|it| if it.each { format!("{} --each", it.prefix) } else { it.prefix });
         lines.extend(section("quota", "`headwater quota remove PREFIX`", quotas.collect()));
+    }
+
+    let query = LabelQuery { prefix: Some(prefix.to_owned()), ..LabelQuery::default() };
+    if let Some(mut report) =
+        lister.get::<LabelReport>("labels", &format!("{}?{query}", labels::PATH)).await?
+    {
+        labels::add_remaining_pages(client, &mut report).await?;
+
+        let below = report.below.iter().map(|below| (&below.prefix, &below.labels));
+        let labelled = [(&report.prefix, &report.labels)].into_iter().chain(below);
+        let items = labelled.flat_map(|(prefix, labels)| {
+            labels.iter().map(move |(key, value)| format!("{prefix} {key}={value}"))
+        });
+        lines.extend(section("label", "`headwater label PREFIX --remove KEY`", items.collect()));
     }
 
     if !lister.forbidden.is_empty() {
@@ -141,6 +157,7 @@ mod tests {
             server.respond("404 X", "").await;
             server.respond("403 X", "").await;
             server.respond_json(&json!({ "defaults": defaults })).await;
+            server.respond("404 X", "").await;
             server.respond("404 X", "").await
         };
         let (lines, _) = tokio::join!(find(&client, "/a/"), serve);

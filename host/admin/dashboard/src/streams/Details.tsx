@@ -36,7 +36,7 @@ export function Details({ name, source }: { name: string; source: Resource<Expla
           {stream && <Staleness source={source} />}
           {stream && <Action onClick={() => ask(<TransferDialog stream={stream} />)}>Transfer…</Action>}
         </header>
-        {stream ? <Facts stream={stream} /> : <Pending source={source} />}
+        {explanation ? <Facts explanation={explanation} /> : <Pending source={source} />}
       </section>
       {stream && <Messages key={stream.id} stream={stream.name} />}
       {explanation && <Why explanation={explanation} />}
@@ -52,7 +52,8 @@ function decode(name: string): string {
   }
 }
 
-function Facts({ stream }: { stream: Stream }) {
+function Facts({ explanation: { stream, labels } }: { explanation: Explanation }) {
+  const pairs = Object.entries(labels ?? {})
   const { age, bytes: maxBytes } = stream.retention
   const limits = [age, maxBytes === null ? null : bytes(maxBytes)].filter((limit) => limit !== null)
   const expires = (stream.ttl_seconds ?? stream.expires_at) !== null
@@ -74,6 +75,17 @@ function Facts({ stream }: { stream: Stream }) {
       </Fact>
       {!stream.eof && stream.close_after_seconds !== null && (
         <Fact name="Closes">After {duration(stream.close_after_seconds)} without an append or a renewal</Fact>
+      )}
+      {pairs.length > 0 && (
+        <Fact name="Labels">
+          <div class="row">
+            {pairs.map(([key, value]) => (
+              <code>
+                <Text>{`${key}=${value}`}</Text>
+              </code>
+            ))}
+          </div>
+        </Fact>
       )}
     </dl>
   )
