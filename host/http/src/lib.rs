@@ -5,7 +5,7 @@
 //! A module uses only those that are named before it, and adds no methods to their types.
 //! The test in `tests/harness/tests/dependencies.rs` reads this list.
 //!
-//! 1. Values: `body`, `counters`, `credential`, `etag`, `json_splitter`, `setback`, `settings`, `target`.
+//! 1. Values: `body`, `counters`, `etag`, `json_splitter`, `payer`, `pace`, `setback`, `settings`, `target`.
 //! 2. Messages: `cors`, `response`, `error`, `request`, `compression`, `observation`.
 //! 3. Connections and their timeouts in `conn`, and the limits on clients and their memory in `capacity`.
 //! 4. Probes and the public admin API, which need no node: `process`.
@@ -25,7 +25,6 @@ mod compression;
 mod conn;
 mod cors;
 mod counters;
-mod credential;
 mod error;
 mod etag;
 mod exchange;
@@ -39,6 +38,8 @@ pub mod ignored;
 mod json_splitter;
 mod listener;
 mod observation;
+mod pace;
+mod payer;
 mod policy;
 mod process;
 mod quota;

@@ -76,7 +76,7 @@ async fn send(client: &AdminClient, change: &Change) -> Result<()> {
         Item::Node(_) | Item::Policy => unreachable!("these changes are part of the placement"),
     };
     if let Some(fields) = &change.to {
-        return client.post(path, &body(&change.item, fields)).await.map(drop);
+        return client.post(path, &body(change, fields)).await.map(drop);
     }
 
     // A node that repeats its proposal to a new leader may find the item removed already.
@@ -85,7 +85,8 @@ async fn send(client: &AdminClient, change: &Change) -> Result<()> {
     if is_absent { Ok(()) } else { response.into_result().map(drop) }
 }
 
-fn body(item: &Item, fields: &Fields) -> Value {
+fn body(change: &Change, fields: &Fields) -> Value {
+    let item = &change.item;
     let mut body = Value::from_iter(fields.iter().map(|(key, value)| match key.as_str() {
         "auto" => ("enabled".to_owned(), json!(value.as_text() == Some("on"))),
         _ => (key.replace('-', "_"), json!(value)),
@@ -96,8 +97,20 @@ fn body(item: &Item, fields: &Fields) -> Value {
     }
     if let Item::Quota { each, .. } = item {
         body["each"] = json!(each);
+        // The server keeps a rate that is omitted.
+        for rate in ["request-rate", "byte-rate"] {
+            if !fields.contains_key(rate) && replaces(change, rate) {
+                body[rate.replace('-', "_")] = Value::Null;
+            }
+        }
     }
     body
+}
+
+/// Whether the item had this setting before the change, of its own or from its parent.
+fn replaces(change: &Change, key: &str) -> bool {
+    let was_own = change.from.as_ref().is_some_and(|from| from.contains_key(key));
+    was_own || change.lifts.iter().any(|lift| lift.starts_with(key))
 }
 
 #[cfg(test)]

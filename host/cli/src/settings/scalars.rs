@@ -45,6 +45,8 @@ setting!(Deadline(u64), |raw| Ok(erasure::deadline(text(raw)?)?.as_secs()), seco
 // In these, `None` is the text "none", which lifts a limit.
 setting!(Limit(Option<u64>), limit, |limit| limit.map_or(Value::None, Value::Count));
 setting!(Size(Option<u64>), size, |size| size.map_or(Value::None, Value::Size));
+setting!(RequestRate(Option<u64>), |raw| rate(limit(raw)?), |rate| Limit(rate).into());
+setting!(ByteRate(Option<u64>), |raw| rate(size(raw)?), |rate| Size(rate).into());
 setting!(RetainedSize(Option<u64>), retained_size, |size| Size(size).into());
 setting!(Age(Option<u64>), age, |age| age.map_or(Value::None, seconds));
 setting!(CloseAfter(Option<u64>), close_after, |time| Age(time).into());
@@ -77,6 +79,10 @@ fn size(raw: &Raw) -> Result<Option<u64>, String> {
         Some(text) if text != "none" => values::size(text).map(Some),
         _ => limit(raw).map_err(|_| r#"expected a size such as 4096 or "10GiB", or "none""#.to_owned()),
     }
+}
+
+fn rate(rate: Option<u64>) -> Result<Option<u64>, String> {
+    if rate == Some(0) { Err(r#"a rate is at least 1 per second, or "none""#.to_owned()) } else { Ok(rate) }
 }
 
 fn retained_size(raw: &Raw) -> Result<Option<u64>, String> {

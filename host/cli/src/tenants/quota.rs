@@ -15,6 +15,8 @@ use headwater_node_metadata::canonical_name;
 use serde_json::Value;
 
 const PATH: &str = "/admin/quotas";
+const COLUMNS: [&str; 7] =
+    ["PREFIX", "APPLIES TO", "STREAMS", "BYTES", "LIVE READERS", "REQUESTS/S", "BYTES/S"];
 
 #[derive(Args)]
 pub(crate) struct QuotaArgs {
@@ -60,6 +62,12 @@ struct SetArgs {
     /// Maximum number of live readers on each node.
     #[arg(long, value_name = "N", group = "limits", value_parser = limit::count)]
     live_readers: Option<Limit<u64>>,
+    /// Maximum requests per second on each node, whichever credential they have.
+    #[arg(long, value_name = "N", group = "limits", value_parser = limit::count)]
+    request_rate: Option<Limit<u64>>,
+    /// Maximum body bytes per second on each node, for example 1MiB.
+    #[arg(long, value_name = "SIZE", group = "limits", value_parser = limit::size)]
+    byte_rate: Option<Limit<u64>>,
 }
 
 pub(crate) async fn run(QuotaArgs { command, admin }: QuotaArgs, env: Env) -> anyhow::Result<Exit> {
@@ -81,7 +89,7 @@ pub(crate) async fn run(QuotaArgs { command, admin }: QuotaArgs, env: Env) -> an
         print_json(&body);
     } else if !shown.is_empty() {
         let rows = Vec::from_iter(shown.iter().map(row));
-        print_table(&["PREFIX", "APPLIES TO", "STREAMS", "BYTES", "LIVE READERS"], &rows);
+        print_table(&COLUMNS, &rows);
     }
     Ok(Exit::Done)
 }
@@ -95,14 +103,15 @@ async fn set(client: &AdminClient, args: SetArgs) -> anyhow::Result<(Value, Vec<
     let own = find(&prefix, args.target.each);
     let inherited =
         if args.target.each { None } else { parent(&prefix).and_then(|parent| find(parent, true)) };
-    let limits = own.or(inherited).map(|quota| &quota.limits);
+    let limits = own.or(inherited).map(|quota| quota.limits).unwrap_or_default();
 
     let mut kept = Kept::default();
     let mut request = QuotaRequest::default();
-    request.streams = kept.merge("--streams", args.streams, limits.and_then(|it| it.streams));
-    request.bytes = kept.merge("--bytes", args.bytes, limits.and_then(|it| it.bytes));
-    request.live_readers =
-        kept.merge("--live-readers", args.live_readers, limits.and_then(|it| it.live_readers));
+    request.streams = kept.merge("--streams", args.streams, limits.streams);
+    request.bytes = kept.merge("--bytes", args.bytes, limits.bytes);
+    request.live_readers = kept.merge("--live-readers", args.live_readers, limits.live_readers);
+    request.request_rate = kept.merge("--request-rate", args.request_rate, limits.request_rate).map(Some);
+    request.byte_rate = kept.merge("--byte-rate", args.byte_rate, limits.byte_rate).map(Some);
     if request == QuotaRequest::default() {
         if let Some(inherited) = inherited {
             bail!(
@@ -114,6 +123,9 @@ async fn set(client: &AdminClient, args: SetArgs) -> anyhow::Result<(Value, Vec<
         return Ok((remove(client, args.target).await?, Vec::new()));
     }
 
+    // The server keeps a rate that is omitted.
+    request.request_rate = request.request_rate.or(limits.request_rate.map(|_| None));
+    request.byte_rate = request.byte_rate.or(limits.byte_rate.map(|_| None));
     request.prefix = args.target.prefix;
     request.each = args.target.each;
     let body = client.submit(PATH, &request).await?;
@@ -139,5 +151,7 @@ fn row(Quota { prefix, each, limits, .. }: &Quota) -> Vec<String> {
         cell(limits.streams),
         cell(limits.bytes.map(byte_size)),
         cell(limits.live_readers),
+        cell(limits.request_rate),
+        cell(limits.byte_rate.map(byte_size)),
     ]
 }

@@ -7,10 +7,9 @@ mod refusal;
 mod response;
 
 pub(crate) use refusal::{record_denial, record_refused_worker};
-pub(crate) use response::{pace_uncompressed, protect};
+pub(crate) use response::protect;
 
 use crate::body::Body;
-use crate::credential::Credential;
 use crate::error::Problem;
 use crate::exchange::Exchange;
 use crate::request::Sender;
@@ -39,8 +38,8 @@ pub(crate) struct Gate<'a> {
 }
 
 impl Gate<'_> {
-    /// Authorizes a request for the stream with this canonical name. Sets its credential as soon as the
-    /// request counts against one, so that a forbidden request pays for its body too.
+    /// Authorizes a request for the stream with this canonical name. Sets its grant as soon as the
+    /// request counts against that, so that a forbidden request pays for its body too.
     pub(crate) async fn stream(&self, name: &str, exchange: &mut Exchange) -> Result<(), Denial> {
         let is_read = matches!(self.head.method, Method::GET | Method::HEAD);
         if (is_read && self.auth.is_public(name)) || self.head.extensions.get::<WakeEvent>().is_some() {
@@ -54,11 +53,9 @@ impl Gate<'_> {
         };
 
         let requested = &self.head.headers;
-        let only_closes =
-            exchange.upload.is_empty() && self.head.method == Method::POST && headers::closes(requested);
-        self.admit(&grant, only_closes)?;
+        self.admit(&grant, exchange.only_closes(self.head))?;
 
-        let grant = &exchange.credential.insert(Credential::new(grant, self.sender == Sender::Client)).grant;
+        let grant = exchange.set_grant(grant);
         match self.head.method {
             Method::POST => grant.require_appending(name)?,
             Method::PUT => grant.require(Permission::Create, name)?,
@@ -129,8 +126,8 @@ impl Gate<'_> {
 }
 
 /// Limits the wait of a live read to the life of its credential, so that the read ends in the ordinary way.
-pub(crate) fn limit_wait(credential: Option<&Credential>, env: &Env, wait: Duration) -> Duration {
-    credential.map_or(wait, |credential| wait.min(credential.grant.time_left(env.now_ms())))
+pub(crate) fn limit_wait(grant: Option<&Grant>, env: &Env, wait: Duration) -> Duration {
+    grant.map_or(wait, |grant| wait.min(grant.time_left(env.now_ms())))
 }
 
 /// Runs a live read until its grant ends.

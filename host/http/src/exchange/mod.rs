@@ -5,17 +5,20 @@ pub(crate) mod upload;
 
 use crate::capacity::Reservation;
 use crate::capacity::admission::AdmittedReader;
-use crate::credential::Credential;
+use crate::payer::Payer;
 use crate::request::Sender;
 use crate::request::present::Present;
 use crate::shared::Shared;
-use http::request;
+use headwater_node_auth::Grant;
+use headwater_node_protocol::headers;
+use http::{Method, header, request};
 use order::Turn;
 use std::sync::Arc;
 use std::time::Duration;
 use upload::{Source, Upload};
 
-/// The state of one request, across all attempts to route it. Dropping it drains an unread body.
+/// The state of one request, across all attempts to route it. Dropping it meters the request, and drains an
+/// unread body.
 pub(crate) struct Exchange {
     pub upload: Upload,
     /// Monotonic deadline. Time spent waiting for the client or in a long-poll extends it.
@@ -28,7 +31,8 @@ pub(crate) struct Exchange {
     /// The request's optional headers.
     pub present: Present,
     /// Set once the request is authorized, unless it needs no credential.
-    pub credential: Option<Credential>,
+    pub grant: Option<Arc<Grant>>,
+    pub payer: Payer,
     /// Set once a live read is admitted.
     pub reader: Option<Box<AdmittedReader>>,
     /// Set once a response that is not small has found memory.
@@ -57,10 +61,27 @@ impl Exchange {
             is_entry,
             turn,
             present,
-            credential: None,
+            grant: None,
+            payer: Payer::new(sender == Sender::Peer),
             reader: None,
             response_memory: None,
         }
+    }
+
+    /// Sets the credential of the request, whose rate then pays for its bytes.
+    pub(crate) fn set_grant(&mut self, grant: Arc<Grant>) -> &Grant {
+        self.payer.set_grant(&grant);
+        self.grant.insert(grant)
+    }
+
+    /// Whether the request is a close without data.
+    pub(crate) fn only_closes(&self, head: &request::Parts) -> bool {
+        // Over HTTP/2, the end of an empty body may still be on its way.
+        let announces_none = || head.headers.get(header::CONTENT_LENGTH).is_some_and(|length| length == "0");
+        self.present.closing
+            && head.method == Method::POST
+            && headers::closes(&head.headers)
+            && (self.upload.is_empty() || announces_none())
     }
 
     /// The request's monotonic deadline.
@@ -71,5 +92,15 @@ impl Exchange {
     /// Extends the deadline by a wait that the client caused or requested.
     pub(crate) fn waited(&mut self, waited: Duration) {
         self.deadline += waited;
+    }
+}
+
+impl Drop for Exchange {
+    fn drop(&mut self) {
+        // Only now is it certain that the request was not redirected.
+        if let Some(accounts) = self.payer.billed() {
+            accounts.count_request();
+        }
+        self.drain_in_background(None);
     }
 }

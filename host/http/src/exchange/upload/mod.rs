@@ -14,10 +14,10 @@ use crate::body::{Body, BoxError};
 use crate::capacity::memory::Pressure;
 use crate::capacity::overload::ClientConnection;
 use crate::capacity::{Charge, PEER_WINDOW, Reservation, Use};
-use crate::credential::Credential;
 use crate::error::Problem;
 use crate::exchange::Exchange;
 use crate::exchange::order::Turn;
+use crate::payer::Payer;
 use crate::request::Sender;
 use crate::request::present::Present;
 use crate::shared::Shared;
@@ -157,6 +157,11 @@ impl Upload {
         }
     }
 
+    /// The length of a body that has been read into memory, and otherwise 0.
+    pub(crate) fn buffered_length(&self) -> u64 {
+        if let State::Memory(bytes, _) = &self.state { bytes.len() as u64 } else { 0 }
+    }
+
     /// Whether the client waits for `100 Continue`.
     pub(crate) fn is_held_back(&self) -> bool {
         self.held_back
@@ -168,7 +173,7 @@ impl Upload {
     }
 }
 
-/// Receiving a body takes the node's memory, counts against the credential and extends the deadline.
+/// Receiving a body takes the node's memory, counts against the rates and extends the deadline.
 impl Exchange {
     /// Charges for what may arrive while the request is routed. Returns false if there is no memory for it.
     pub(crate) fn reserve_window(&mut self) -> bool {
@@ -255,7 +260,8 @@ impl Exchange {
 
         let receiver = Receiver {
             shared: &self.shared,
-            credential: self.credential.as_ref(),
+            grant: self.grant.as_deref(),
+            payer: &self.payer,
             deadline: self.deadline(),
             window: self.upload.window,
             keep_alive,
@@ -276,7 +282,7 @@ impl Exchange {
             State::Received(bytes) => {
                 let mut reservation = None;
                 if self.is_entry {
-                    charge(&self.shared, self.credential.as_ref(), bytes.len());
+                    self.payer.charge_upload(&*self.shared.env.clock, bytes.len());
                 } else if bytes.len() > UNRESERVED {
                     reservation = Some(boxed(|| receiver.reserve(bytes.len(), bytes.len())).await?);
                 }
@@ -303,7 +309,8 @@ impl Exchange {
             self.shared.capacity.uploads.try_reserve(bytes, self.upload.announced_length() as usize);
         let receiver = Receiver {
             shared: &self.shared,
-            credential: None,
+            grant: None,
+            payer: &self.payer,
             deadline: self.deadline(),
             window: 0,
             keep_alive: None,
@@ -318,8 +325,8 @@ impl Exchange {
 
     /// A slow upload must not outlive its credential.
     fn check_credential(&self, waited: Duration) -> Result<(), UploadError> {
-        let (Some(credential), Some(auth)) = (&self.credential, &self.shared.auth) else { return Ok(()) };
-        if waited.is_zero() { Ok(()) } else { auth.check(&credential.grant).map_err(UploadError::Denied) }
+        let (Some(grant), Some(auth)) = (&self.grant, &self.shared.auth) else { return Ok(()) };
+        if waited.is_zero() { Ok(()) } else { auth.check(grant).map_err(UploadError::Denied) }
     }
 
     /// Drains an unread HTTP/2 body before the response is sent. An early response is legal, but some clients
@@ -330,14 +337,14 @@ impl Exchange {
         }
         if let State::Wire(incoming) = std::mem::replace(&mut self.upload.state, State::Gone) {
             self.upload.unread = None;
-            drain(incoming, &self.shared, self.credential.as_ref(), None).await;
+            drain(incoming, &self.shared, &self.payer, None).await;
         }
     }
 
     /// Gives up the body, and drains what is still unread while the response is sent on `connection`.
     pub(crate) fn drain_in_background(&mut self, connection: Option<&Arc<ClientConnection>>) {
         if let State::Received(bytes) = &self.upload.state {
-            charge(&self.shared, self.credential.as_ref(), bytes.len());
+            self.payer.charge_upload(&*self.shared.env.clock, bytes.len());
         }
         let State::Wire(incoming) = std::mem::replace(&mut self.upload.state, State::Gone) else { return };
         if incoming.is_end_stream() || self.upload.held_back {
@@ -345,11 +352,9 @@ impl Exchange {
         }
 
         let shared = self.shared.clone();
-        let credential = self.credential.take();
+        let payer = self.payer.clone();
         let connection = connection.cloned();
-        tokio::spawn(
-            async move { drain(incoming, &shared, credential.as_ref(), connection.as_deref()).await },
-        );
+        tokio::spawn(async move { drain(incoming, &shared, &payer, connection.as_deref()).await });
     }
 
     /// Returns the body for forwarding, and whether it is delayed. Only a buffered body is also kept.
@@ -382,12 +387,10 @@ impl Exchange {
             return Err(already_streamed());
         };
         let incoming = memory.attach(incoming);
-        let (Some(credential), Some(auth)) = (&self.credential, self.shared.auth.clone()) else {
-            return Ok(incoming.boxed_unsync());
-        };
-        let grant = credential.grant.clone();
+        let payer = self.payer.clone();
+        let clock = self.shared.env.clock.clone();
         let charge = move |frame: Frame<Bytes>| {
-            auth.charge(&grant, frame.data_ref().map_or(0, Bytes::len));
+            payer.charge_upload(&*clock, frame.data_ref().map_or(0, Bytes::len));
             frame
         };
         Ok(incoming.map_frame(charge).boxed_unsync())
@@ -409,12 +412,6 @@ fn already_streamed() -> UploadError {
     UploadError::Broken("it was already forwarded".into())
 }
 
-impl Drop for Exchange {
-    fn drop(&mut self) {
-        self.drain_in_background(None);
-    }
-}
-
 /// As long as curl waits for `100 Continue`.
 const CONTINUE_DELAY: Duration = Duration::from_secs(1);
 /// Size limit for draining an unread body.
@@ -422,18 +419,11 @@ const DRAIN_BYTES: usize = 64 << 20;
 /// Time limit for draining an unread body.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Counts received bytes against the credential's rate, whatever becomes of the request.
-fn charge(shared: &Shared, credential: Option<&Credential>, bytes: usize) {
-    if let Some((credential, auth)) = credential.zip(shared.auth.as_deref()) {
-        credential.charge_upload(auth, bytes);
-    }
-}
-
 /// Discards the body. Beyond the limits the connection is closed.
 async fn drain(
     mut incoming: Incoming,
     shared: &Shared,
-    credential: Option<&Credential>,
+    payer: &Payer,
     connection: Option<&ClientConnection>,
 ) {
     let mut left = DRAIN_BYTES;
@@ -445,7 +435,7 @@ async fn drain(
             }
 
             let length = frame.data_ref().map_or(0, Bytes::len);
-            charge(shared, credential, length);
+            payer.charge_upload(&*shared.env.clock, length);
             match left.checked_sub(length) {
                 Some(rest) => left = rest,
                 None => return,

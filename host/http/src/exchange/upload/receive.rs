@@ -1,14 +1,15 @@
 //! Buffers a request body, within the share for uploads and at a minimum pace.
 
+use super::UploadError;
 use super::keep_alive::{self, KeepAlive};
-use super::{UploadError, charge};
 use crate::capacity::memory::Pressure;
 use crate::capacity::overload::Limit;
 use crate::capacity::{Reservation, Use, Watch};
-use crate::credential::Credential;
+use crate::payer::Payer;
 use crate::shared::Shared;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
+use headwater_node_auth::Grant;
 use headwater_node_env::{boxed, count};
 use headwater_node_protocol::limits::PACE;
 use http_body::{Body as _, Frame};
@@ -27,7 +28,8 @@ const RESERVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Receives the body of one request.
 pub(crate) struct Receiver<'a> {
     pub shared: &'a Shared,
-    pub credential: Option<&'a Credential>,
+    pub grant: Option<&'a Grant>,
+    pub payer: &'a Payer,
     pub deadline: Duration,
     /// What the client may send while nothing is read.
     pub window: usize,
@@ -84,7 +86,7 @@ impl Receiver<'_> {
         let mut rate = RateCheck::default();
         while let Some(frame) = self.next_frame(incoming, &mut rate, &mut claim).await? {
             let Ok(data) = frame.into_data() else { continue };
-            charge(self.shared, self.credential, data.len());
+            self.payer.charge_upload(&*self.shared.env.clock, data.len());
 
             let length = bytes.len() + data.len();
             if length > limit {
@@ -225,8 +227,8 @@ impl Receiver<'_> {
     /// An upload outlives a credential that is revoked meanwhile, but must not use it.
     async fn renew_stream(&self) {
         let Some(keep_alive) = self.keep_alive else { return };
-        let auth = self.shared.auth.as_ref().zip(self.credential);
-        if auth.is_none_or(|(auth, credential)| auth.check(&credential.grant).is_ok()) {
+        let auth = self.shared.auth.as_ref().zip(self.grant);
+        if auth.is_none_or(|(auth, grant)| auth.check(grant).is_ok()) {
             keep_alive.renew(self.shared).await;
         }
     }
