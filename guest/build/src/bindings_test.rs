@@ -9,12 +9,17 @@ use wit_parser::Resolve;
 
 const UPDATE: &str = "HEADWATER_UPDATE_BINDINGS";
 const WORLDS: &str = "package headwater:sdk;
-world policy { include headwater:policy/policy@0.3.0; include headwater:context/extension@0.1.0; }
+world policy {
+  include headwater:policy/policy@0.3.0;
+  include headwater:context/extension@0.1.0;
+  include headwater:extras/with-labels@0.1.0;
+  include headwater:extras/with-report@0.1.0;
+}
 world console { include headwater:console/console@0.1.0; }";
 
 fn generate(workspace: &Workspace, world: &str) -> Result<Vec<u8>> {
     let mut resolve = Resolve::default();
-    for folder in ["0.3.0", "context", "console"] {
+    for folder in ["0.3.0", "context", "extras", "console"] {
         resolve.push_dir(workspace.root().join("wit").join(folder))?;
     }
     let package = resolve.push_str("sdk.wit", WORLDS)?;

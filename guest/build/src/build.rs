@@ -108,7 +108,13 @@ pub fn build(workspace: &Workspace, toolchain: &Toolchain, policy: &str) -> Resu
 /// interface version under their canonical ABI names, and import nothing.
 pub fn wrap(module: &[u8]) -> Result<Vec<u8>> {
     const EARLIER: &[u8] = b"headwater:policy/about@0.2.0#describe";
-    const OPTIONAL: &[u8] = b"headwater:context/inputs@0.1.0#wants";
+    const EXTRAS: &str = include_str!("../wit/extras/extras.wit");
+    /// An export, and the file and world that it belongs to.
+    const OPTIONAL: [(&[u8], &str, &str); 3] = [
+        (b"headwater:context/inputs@0.1.0#wants", include_str!("../wit/context/context.wit"), "extension"),
+        (b"headwater:extras/stream-labels@0.1.0#wants", EXTRAS, "with-labels"),
+        (b"headwater:extras/reporting@0.1.0#get-report", EXTRAS, "with-report"),
+    ];
     check_no_imports(module)?;
     let has = |export: &[u8]| module.windows(export.len()).any(|window| window == export);
     let wit = match has(EARLIER) {
@@ -116,8 +122,10 @@ pub fn wrap(module: &[u8]) -> Result<Vec<u8>> {
         false => include_str!("../wit/0.3.0/policy.wit"),
     };
     let mut module = module.to_vec();
-    if has(OPTIONAL) {
-        add_world(&mut module, include_str!("../wit/context/context.wit"), "extension")?;
+    for (export, wit, world) in OPTIONAL {
+        if has(export) {
+            add_world(&mut module, wit, world)?;
+        }
     }
     embed(wit, module)
 }

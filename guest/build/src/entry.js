@@ -51,13 +51,14 @@ function guard(exported, name, placeholder, call = find(exported, name)) {
   }
 }
 
-function optional(name, placeholder) {
-  return policy.inputs?.[name] ? guard("inputs", name, placeholder) : () => placeholder
+function optional(exported, name, placeholder) {
+  return policy[exported]?.[name] ? guard(exported, name, placeholder) : () => placeholder
 }
 
 const prepare = find("configuration", "prepare")
 const choose = find("placement", "place")
 const here = { tag: "serve-here" }
+const emptyReport = { placements: [], routes: [], routesAreComplete: false, errors: [], warnings: [] }
 
 // The bindings trap without a message on a value of the wrong type.
 function place(subject, candidates) {
@@ -88,10 +89,19 @@ export const routing = {
   routeRequest: guard("routing", "routeRequest", here),
 }
 export const inputs = {
-  wants: optional("wants", {}),
-  groupOf: optional("groupOf"),
-  setContext: optional("setContext"),
-  warnings: optional("warnings", []),
+  wants: optional("inputs", "wants", {}),
+  groupOf: optional("inputs", "groupOf"),
+  setContext: optional("inputs", "setContext"),
+  warnings: optional("inputs", "warnings", []),
+}
+export const streamLabels = {
+  wants: optional("streamLabels", "wants", { place: [], route: [] }),
+  setLabels: optional("streamLabels", "setLabels"),
+}
+export const reporting = {
+  getReport: optional("reporting", "getReport", emptyReport),
+  loadMovesStreams: optional("reporting", "loadMovesStreams", true),
+  placementRuleOf: optional("reporting", "placementRuleOf"),
 }
 export const diagnostics = { panicBuffer: () => [] }
 export const exceptions = {

@@ -34,13 +34,16 @@ world javascript {
   export headwater:console/output@0.1.0;
   export headwater:context/inputs@0.1.0;
   export headwater:exceptions/exceptions@0.1.0;
+  export headwater:extras/stream-labels@0.1.0;
+  export headwater:extras/reporting@0.1.0;
 }";
-const WIT: [(&str, &str); 5] = [
+const WIT: [(&str, &str); 6] = [
     ("world.wit", WORLD),
     ("deps/policy.wit", include_str!("../wit/0.3.0/policy.wit")),
     ("deps/console.wit", include_str!("../wit/console/console.wit")),
     ("deps/context.wit", include_str!("../wit/context/context.wit")),
     ("deps/exceptions.wit", include_str!("../wit/exceptions/exceptions.wit")),
+    ("deps/extras.wit", include_str!("../wit/extras/extras.wit")),
 ];
 
 /// An npm package or a single module that implements a policy.

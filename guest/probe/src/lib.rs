@@ -4,8 +4,9 @@
 //! `only TRIGGER`, such as `only Drain`, limits the placement directives to one trigger.
 
 use headwater_policy_sdk::v3::{
-    Candidate, Context, Decision, Description, Inputs, NodeId, Operation, Ownership, Policy, Request,
-    RequestFields, Status, Subject, Verdict, export_policy, least_ratio, segment_after,
+    Candidate, Context, Decision, Description, Inputs, LabelKeys, NodeId, Operation, Ownership, Policy,
+    Request, RequestFields, Status, StreamLabels, Subject, Verdict, export_policy, least_ratio,
+    segment_after,
 };
 
 /// Placement directives. The argument is a name prefix.
@@ -17,6 +18,8 @@ const CONTEXT: [&str; 5] = ["context", "group", "group-as", "group-panic", "grou
 const ROUTE: [&str; 4] = ["route-panic", "route-spin", "forward", "echo"];
 /// Routing directives whose argument is a header name.
 const HEADER: [&str; 3] = ["header", "require-header", "reject-header"];
+/// Directives whose argument is the key of a stream label. A stream that has one is refused, or its requests rejected.
+const LABEL: [&str; 2] = ["place-label", "route-label"];
 
 /// The configured directives and their arguments.
 pub struct Probe(Vec<(String, String)>);
@@ -42,7 +45,7 @@ impl Policy for Probe {
                 "prepare-panic" => panic!("cannot prepare"),
                 "prepare-spin" => spin(),
                 "address" | "load-panic" | "inputs-panic" | "warn" | "only" => {}
-                _ if CONTEXT.contains(&verb) => {}
+                _ if CONTEXT.contains(&verb) || LABEL.contains(&verb) => {}
                 _ if PLACE.contains(&verb) || ROUTE.contains(&verb) || HEADER.contains(&verb) => {}
                 _ => return Err(format!("line {number}: unknown directive \"{verb}\"")),
             }
@@ -127,6 +130,40 @@ impl Policy for Probe {
         verdict
     }
 
+    fn label_keys(&self) -> LabelKeys {
+        let [place, route] = LABEL.map(|wanted| {
+            self.directives().filter(|(verb, _)| *verb == wanted).map(|(_, key)| key.to_owned()).collect()
+        });
+        LabelKeys { place, route }
+    }
+
+    fn place_by_labels(
+        &self,
+        subject: &Subject,
+        candidates: &[Candidate],
+        context: &Context,
+        labels: &StreamLabels,
+    ) -> Verdict {
+        match echo_labels(labels) {
+            Some(reason) => Verdict::refuse(reason),
+            None => self.place_with(subject, candidates, context),
+        }
+    }
+
+    fn route_by_labels(
+        &self,
+        here: NodeId,
+        operation: Operation,
+        ownership: Ownership,
+        request: &Request,
+        labels: &StreamLabels,
+    ) -> Decision {
+        match echo_labels(labels) {
+            Some(reason) => Decision::Reject(Status::Forbidden, reason),
+            None => self.route(here, operation, ownership, request),
+        }
+    }
+
     fn warnings(&self, candidates: &[Candidate]) -> Vec<String> {
         let warnings = self.directives().filter(|(verb, _)| *verb == "warn");
         warnings.map(|(_, text)| format!("{text}\non {} nodes", candidates.len())).collect()
@@ -168,6 +205,11 @@ fn echo(request: &Request) -> String {
     let client = request.client.map_or("unknown".into(), |client| client.to_string());
     let headers: Vec<_> = request.headers.iter().map(|(name, value)| format!("{name}:{value}")).collect();
     format!("path={} host={} client={client} headers={}", request.path, request.host, headers.join(","))
+}
+
+fn echo_labels(labels: &StreamLabels) -> Option<String> {
+    let pairs: Vec<_> = labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    if pairs.is_empty() { None } else { Some(format!("labels [{}]", pairs.join(" "))) }
 }
 
 fn spin() -> ! {

@@ -10,6 +10,8 @@ export interface Policy<Config> {
   needs?: { labels?: boolean; load?: boolean; traffic?: boolean; request?: boolean }
   /** The request headers that `route` reads. Names are case-insensitive. Requires `needs.request`. */
   headers?: string[]
+  /** The keys of the stream labels that `place` and `route` read, or a function that names them. */
+  labelKeys?: LabelKeys | ((config: Config) => LabelKeys)
   /** Parses the text of `--config`, which is empty by default. Throw to reject it. Runs before each placement. */
   configure: (text: string) => Config
   /** Names a stream's group: whole segments at the start of its name. The host keeps a group on one node. */
@@ -20,6 +22,18 @@ export interface Policy<Config> {
   route?: (input: Routing, config: Config) => Decision
   /** Says what the configuration cannot do on these nodes. The operator sees this when activating it. */
   warnings?: (nodes: Pick<Candidate, "id" | "slots" | "labels">[], config: Config) => string[]
+  /** Describes the configuration, which was parsed from `text`, for checks, rehearsals and caching. */
+  report?: (config: Config, text: string) => Report
+  /** The index in the report's `placements` of the rule that places a stream. */
+  placementRule?: (stream: Pick<Placement, "name" | "streamLabels">, config: Config) => number | undefined
+  /** Whether a change of load can make `place` prefer another node for an open stream. The default is true. */
+  loadMovesStreams?: (config: Config) => boolean
+}
+
+/** Up to 64 keys each. */
+export interface LabelKeys {
+  place?: string[]
+  route?: string[]
 }
 
 /** A stream that needs an owner. */
@@ -35,11 +49,13 @@ export interface Placement {
   previous?: number
   /** The nodes that can take the stream, sorted by id. Never empty. */
   candidates: Candidate[]
+  /** Those of `labelKeys.place` that the stream has. Present if there are such keys. */
+  streamLabels?: Labels
   /** Present if the policy has `group` or `needs.traffic`. */
   context?: Context
 }
 
-/** Empty without `needs.labels`. */
+/** Those of a node are empty without `needs.labels`. */
 export type Labels = Partial<Record<string, string>>
 
 export interface Candidate {
@@ -92,11 +108,39 @@ export interface Routing {
   owner?: number
   /** Present with `needs.request`. An IPv6 `client` is written in full, as in `fd00:0:0:0:0:0:0:1`. */
   request?: { path: string; host: string; client?: string; headers: Partial<Record<string, string>> }
+  /** Those of `labelKeys.route` that the stream has. Present if there are such keys. */
+  streamLabels?: Labels
 }
 
 /** `address` is one of the node's named addresses. */
 export type Decision =
   "here" | { redirect: number; address?: string } | { forward: number } | { reject: 403 | 429 | 503; reason: string }
+
+/** The rules of a configuration. Lines count from 1. A `path` is the start of names, where `*` is any segment. */
+export interface Report {
+  placements?: { line: number; path: string }[]
+  /** The first that matches a request applies. Rehearsals make up requests for them. */
+  routes?: RouteRule[]
+  /** Whether `routes` show every way in which a rejection depends on the client. If not, all reads are private. */
+  routesAreComplete?: boolean
+  /** Rules that would not hold. They stop a deployment, but a stored configuration still loads. */
+  errors?: { line: number; message: string }[]
+  warnings?: { line: number; message: string }[]
+}
+
+/** Matches the requests that meet all of its conditions. */
+export interface RouteRule {
+  line: number
+  path: string
+  operations?: Routing["operation"][]
+  /** Networks such as `10.0.0.0/8`, or addresses. */
+  clients?: string[]
+  /** Each is met by a stream that has the label with one of the values. */
+  when?: { key: string; values: string[] }[]
+  rejects: boolean
+  /** The named address that it redirects to. */
+  address?: string
+}
 
 /** Redirects to the owner, and serves the request here if there is none. */
 export function toOwner({ here, owner }: Routing): Decision {
@@ -117,12 +161,13 @@ export function definePolicy<Config>(policy: Policy<Config>) {
   const { name, version, summary, needs = {}, headers = [], configure, group, place, route = toOwner } = policy
   let config: Config
   let context: Context | undefined
+  let streamLabels: Labels | undefined
 
   function routeRequest(node: bigint, operation: Routing["operation"], ownership: WitOwnership, given?: WitRequest) {
     const { tag: state, val } = ownership
     const owner = state === "closed" ? undefined : maybe(typeof val === "object" ? val.target : val, Number)
     const request = maybe(given, liftRequest)
-    return lowerDecision(route({ here: Number(node), operation, state, owner, request }, config))
+    return lowerDecision(route({ here: Number(node), operation, state, owner, request, streamLabels }, config))
   }
 
   return {
@@ -145,12 +190,30 @@ export function definePolicy<Config>(policy: Policy<Config>) {
       },
       warnings: (nodes: Wit<Candidate>[]) => policy.warnings?.(nodes.map(liftNode), config) ?? [],
     },
+    streamLabels: {
+      wants(text: string) {
+        const { labelKeys = {} } = policy
+        const keys = typeof labelKeys === "function" ? labelKeys(configure(text)) : labelKeys
+        return { place: keys.place ?? [], route: keys.route ?? [] }
+      },
+      setLabels(given: WitLabels) {
+        streamLabels = liftLabels(given)
+      },
+    },
+    reporting: {
+      getReport: (text: string) => lowerReport(policy.report?.(configure(text), text) ?? {}),
+      loadMovesStreams: (text: string) => policy.loadMovesStreams?.(configure(text)) ?? true,
+      placementRuleOf(stream: string, labels: WitLabels) {
+        return policy.placementRule?.({ name: stream, streamLabels: liftLabels(labels) }, config)
+      },
+    },
     placement: {
       place(subject: WitSubject, nodes: Wit<Candidate>[]) {
         const { name, contentType, trigger } = subject
         const proposer = { id: Number(subject.proposer), labels: liftLabels(subject.proposerLabels) }
         const [previous, candidates] = [maybe(subject.previous, Number), nodes.map(liftCandidate)]
-        return lowerVerdict(place({ name, contentType, trigger, proposer, previous, candidates, context }, config))
+        const input = { name, contentType, trigger, proposer, previous, candidates, streamLabels, context }
+        return lowerVerdict(place(input, config))
       },
     },
     routing: { route: routeRequest, routeRequest },
@@ -236,6 +299,13 @@ function liftHeaders(headers: WitRequest["headers"]): Partial<Record<string, str
     get: (_, name) => values[keyOf(name)],
     has: (_, name) => keyOf(name) in values,
   })
+}
+
+function lowerReport({ placements = [], routes = [], routesAreComplete = false, errors = [], warnings = [] }: Report) {
+  const lowerRule = ({ line, path, operations = [], clients = [], when = [], rejects, address }: RouteRule) => {
+    return { line, path, operations, clients, when, rejects, address }
+  }
+  return { placements, routes: routes.map(lowerRule), routesAreComplete, errors, warnings }
 }
 
 function lowerVerdict(verdict: Verdict) {

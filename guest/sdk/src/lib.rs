@@ -53,6 +53,9 @@
 //! - [`v3::pack::choose`] fills one node before it uses the next.
 //! - [`v3::writers::follow`] keeps a stream near its writers.
 //!
+//! To decide by the labels of a stream's prefixes, such as a tenant's plan, name them in
+//! [`label_keys`](v3::Policy::label_keys).
+//!
 //! [`v3::draw`] provides hashing that moves few streams when nodes join or leave.
 //!
 //! # Testing and deploying

@@ -65,8 +65,11 @@ fn placement(policies: &Policies, view: &View) -> Option<String> {
              resumes once all nodes run the same binary"
         ))
     } else if !policies.is_ready(active) {
-        let routing =
-            if view.policy_settings().can_refuse { "requests wait" } else { "routing is unchanged" };
+        let routing = if view.policy_settings().may_reject_requests() {
+            "requests wait"
+        } else {
+            "routing is unchanged"
+        };
         Some(format!("`{name}` is not compiled on this node yet: placements are delayed and {routing}"))
     } else if view.active_policy().is_suspended() {
         Some(suspension_message(view))

@@ -49,6 +49,7 @@ fn place(c: &mut Criterion) {
         content_type: "application/json".into(),
         proposer: NodeId(1),
         proposer_labels: BTreeMap::new(),
+        labels: Default::default(),
     };
 
     let mut group = c.benchmark_group("place");
@@ -125,6 +126,7 @@ fn worst(c: &mut Criterion) {
         content_type: "text/plain".into(),
         proposer: NodeId(1),
         proposer_labels: BTreeMap::new(),
+        labels: Default::default(),
     };
     let candidate = Candidate { id: NodeId(1), slots: 1, assigned: 0, labels: BTreeMap::new(), load: None };
 

@@ -68,6 +68,28 @@ pub(crate) mod extension {
     pub(crate) use generated::{Extension, ExtensionIndices};
 }
 
+/// The optional interface for stream labels.
+pub(crate) mod labels {
+    #[allow(missing_docs, clippy::all)]
+    mod generated {
+        wasmtime::component::bindgen!({ path: "wit/extras", world: "with-labels" });
+    }
+
+    pub(crate) use generated::exports::headwater::extras::stream_labels;
+    pub(crate) use generated::{WithLabels, WithLabelsIndices};
+}
+
+/// The optional interface for reports.
+pub(crate) mod report {
+    #[allow(missing_docs, clippy::all)]
+    mod generated {
+        wasmtime::component::bindgen!({ path: "wit/extras", world: "with-report" });
+    }
+
+    pub(crate) use generated::exports::headwater::extras::reporting;
+    pub(crate) use generated::{WithReport as Reporting, WithReportIndices as ReportingIndices};
+}
+
 pub(crate) fn subject_v2(from: &Subject) -> v2::placement::Subject {
     v2::placement::Subject {
         id: from.id.0,

@@ -58,6 +58,8 @@ pub struct Report {
     pub needs_request: bool,
     /// The headers that routing receives.
     pub headers: Vec<String>,
+    /// The stream labels that this configuration reads.
+    pub label_keys: crate::LabelKeys,
     /// The policy's message if it cannot run without a configuration. Placement and routing are then untested.
     pub missing_config: Option<String>,
 }
@@ -254,8 +256,9 @@ fn validate_with(
         place_fuel,
         route_fuel,
         configurable,
-        needs_request: strict.needs_request(),
+        needs_request: strict.calls_route_request(),
         headers: strict.headers().to_vec(),
+        label_keys: strict.label_keys().clone(),
         missing_config,
     })
 }

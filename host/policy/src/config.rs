@@ -7,6 +7,7 @@ use crate::counters::Cause;
 use crate::engine::{Guest, Limits};
 use crate::fault::{Fault, check_call};
 use crate::fuel::{Allowance, FuelBudget};
+use crate::labels::{self, LabelKeys};
 use crate::program::{Instance, Linked};
 use crate::routing::check_headers;
 use headwater_node_metadata::Digest;
@@ -14,6 +15,7 @@ use headwater_node_metadata::decision::{Config, Inputs, MAX_CONFIG};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use wasmtime::Store;
 
 /// Enough for any language, so a budget does not raise it.
 pub(crate) const PREPARE: Allowance = Allowance { call: "prepare", fuel: 500_000_000, budget: None };
@@ -41,6 +43,7 @@ pub(crate) struct Prepared {
     pub fields: RequestFields,
     pub headers: Vec<String>,
     pub inputs: Inputs,
+    pub label_keys: LabelKeys,
 }
 
 impl Prepared {
@@ -124,17 +127,43 @@ pub(crate) fn prepare(linked: &Linked, config: &Config) -> PrepareResult {
     headers.sort();
     headers.dedup();
     check_headers(&headers).map_err(ConfigError::Invalid)?;
-    let [path, host, client] =
-        [Fields::PATH, Fields::HOST, Fields::CLIENT].map(|field| prepared.fields.contains(field));
+    let [path, host, client] = [Fields::PATH, Fields::HOST, Fields::CLIENT]
+        .map(|field| needs_request && prepared.fields.contains(field));
     let fields = RequestFields { path, host, client };
 
     let inputs = linked.extension(&mut store).and_then(|extension| {
         extension.map_or(Ok(Inputs::default()), |it| context::wanted(&mut store, &it, config.text()))
     });
-    // `rules` reads load only to pack new streams. It cannot say so, because a description is the same for all
-    // configurations.
-    let inputs = Inputs { load_moves_nothing: about.name == "rules", ..check_call(&mut store, inputs)? };
-    Ok(Arc::new(Prepared { data: prepared.data, needs_request, fields, headers, inputs }))
+    let inputs = check_call(&mut store, inputs)?;
+
+    let label_keys = label_keys(linked, &mut store, config)?;
+    label_keys.check().map_err(ConfigError::Invalid)?;
+
+    let reads_load = about.needs.contains(v3::about::Needs::LOAD);
+    let load_moves_nothing = reads_load && !load_moves_streams(linked, &mut store, config)?;
+    let inputs = Inputs { load_moves_nothing, stream_labels: !label_keys.place.is_empty(), ..inputs };
+    Ok(Arc::new(Prepared { data: prepared.data, needs_request, fields, headers, inputs, label_keys }))
+}
+
+fn label_keys(linked: &Linked, store: &mut Store<Guest>, config: &Config) -> Result<LabelKeys, Fault> {
+    // The policy may parse the text again.
+    Guest::refuel(store, PREPARE);
+    let keys = linked.stream_labels(store).and_then(|export| match export {
+        Some(export) => labels::wanted(store, &export, config.text()),
+        None => Ok(LabelKeys::default()),
+    });
+    check_call(store, keys)
+}
+
+fn load_moves_streams(linked: &Linked, store: &mut Store<Guest>, config: &Config) -> Result<bool, Fault> {
+    Guest::refuel(store, PREPARE);
+    let moves = linked.reporting(store).and_then(|export| match export {
+        Some(export) => {
+            export.headwater_extras_reporting().call_load_moves_streams(&mut *store, config.text())
+        }
+        None => Ok(true),
+    });
+    check_call(store, moves)
 }
 
 fn print_prepare(linked: &Linked, config: &Config) {

@@ -23,9 +23,9 @@ pub(crate) fn wanted(
 ) -> wasmtime::Result<Inputs> {
     let wanted = extension.headwater_context_inputs().call_wants(store, text)?;
     Ok(Inputs {
-        load_moves_nothing: false,
         traffic: wanted.contains(wit::Wanted::TRAFFIC),
         groups: wanted.contains(wit::Wanted::GROUPS),
+        ..Inputs::default()
     })
 }
 

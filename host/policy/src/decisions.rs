@@ -51,7 +51,7 @@ impl Call {
         let proposer = stream.transfer.map_or(proposer, |transfer| transfer.source);
         let mut subject = state.subject(needs, proposer, stream);
         let mut candidates = state.choices();
-        if state.policy_settings().can_refuse {
+        if state.policy_settings().sees_canonical_names() {
             subject.name = canonical_name(&stream.name).into();
         }
 
@@ -118,7 +118,8 @@ impl Call {
         };
         let others = self.context.iter().flat_map(|it| &it.nodes).map(|it| &it.labels);
         let labels = self.candidates.iter().map(|it| &it.labels).chain(others);
-        self.subject.name.len() + labels.chain([&self.subject.proposer_labels]).map(node).sum::<usize>()
+        let stream = self.subject.name.len() + self.subject.labels.as_str().len();
+        stream + labels.chain([&self.subject.proposer_labels]).map(node).sum::<usize>()
     }
 }
 

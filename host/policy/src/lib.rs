@@ -13,7 +13,7 @@
 //! - `code/`: bounded compilation and its cache
 //! - `placement.rs`, `routing.rs`, `time_budget.rs`: individual calls and their time limit
 //! - `routing/classes/`: the table and the sample of routed requests
-//! - `context.rs`: the optional interface for traffic, groups and warnings
+//! - `context.rs`, `labels.rs`: the optional interfaces for traffic, groups and warnings, and for stream labels
 //! - `shadow.rs`: evaluates a candidate policy without effect
 //! - `check.rs`, `metering.rs`, `validation.rs`: checks on push
 //! - `cost.rs`: the cost of a placement, for `policy check`
@@ -38,6 +38,7 @@ mod fault;
 mod features;
 mod fuel;
 mod history;
+mod labels;
 mod metering;
 mod placement;
 mod policies;
@@ -62,6 +63,7 @@ pub use engine::{Limits, MAX_COMPONENT_BYTES};
 pub use failures::Failure;
 pub use fuel::FuelBudget;
 pub use history::{History, PlacementRecord};
+pub use labels::LabelKeys;
 pub use metering::all_is_metered;
 pub use policies::{LivePlanner, NotReady, Options, Planner, Policies, Purpose};
 pub use routing::{
@@ -78,6 +80,11 @@ use sha2::{Digest as _, Sha256};
 /// Returns the digest and component of the default policy, *least-ratio*, which is embedded in the binary.
 pub fn builtin() -> (Digest, &'static [u8]) {
     (Digest::LEAST_RATIO, BUILTIN)
+}
+
+/// Whether `digest`, in hex, is that of the default policy of any release.
+pub fn is_builtin(digest: &str) -> bool {
+    Digest::DEFAULT_POLICIES.iter().any(|default| default.to_string() == digest)
 }
 
 const BUILTIN: &[u8] = include_bytes!("../prebuilt/least-ratio.wasm");

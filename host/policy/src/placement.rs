@@ -7,6 +7,7 @@ use crate::bindings::{self, v2, v3};
 use crate::context;
 use crate::engine::{Guest, Limits};
 use crate::fault::{Fault, check_call};
+use crate::labels;
 use crate::program::{Instance, Program};
 use headwater_node_metadata::decision::{Context, MAX_REASON, PlaceRequest, Trigger, Verdict};
 use headwater_node_metadata::{Candidate, NodeId, Subject};
@@ -73,9 +74,12 @@ pub(crate) fn place(
 ) -> Result<MeteredVerdict, Fault> {
     use v3::placement::Choice;
     let context = input.context.filter(|_| program.inputs().any());
-    let fuel = limits.place_fuel(input.candidates.len() + context.map_or(0, context::size));
+    let keys = &program.label_keys().place;
+    let fuel =
+        limits.place_fuel(input.candidates.len() + context.map_or(0, context::size)) + labels::fuel(keys);
     let run = |store: &mut Store<Guest>, instance: &Instance| {
         context.map_or(Ok(()), |it| context::set(program, store, it))?;
+        labels::set(program, store, keys, &input.subject.labels)?;
         call(store, instance, input)
     };
     program.print(format_args!("place {}", input.subject.name), run);

@@ -24,6 +24,7 @@ fn subject() -> Subject {
         content_type: "text/plain".into(),
         proposer: NodeId(1),
         proposer_labels: BTreeMap::new(),
+        labels: Default::default(),
     }
 }
 

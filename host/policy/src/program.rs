@@ -1,12 +1,15 @@
 //! Links, configures and instantiates components of either interface version.
 
 use crate::bindings::extension::{Extension, ExtensionIndices};
+use crate::bindings::labels::{WithLabels, WithLabelsIndices};
+use crate::bindings::report::{Reporting, ReportingIndices};
 use crate::bindings::{v2, v3};
 use crate::config::{self, ConfigError, Prepared, RequestFields};
 use crate::console::Console;
 use crate::engine::Guest;
 use crate::fault::{Fault, check_call};
 use crate::fuel::{Allowance, FuelBudget};
+use crate::labels::LabelKeys;
 use headwater_node_metadata::decision::{Config, Inputs};
 use std::sync::Arc;
 use wasmtime::component::{Component, ComponentExportIndex, InstancePre, Linker, WasmList};
@@ -14,6 +17,8 @@ use wasmtime::{Engine, Store};
 
 const DIAGNOSTICS: &str = "headwater:policy/diagnostics@0.3.0";
 const EXCEPTIONS: &str = "headwater:exceptions/exceptions@0.1.0";
+const STREAM_LABELS: &str = "headwater:extras/stream-labels@";
+const REPORTING: &str = "headwater:extras/reporting@";
 /// Size limit of a call's result, because fuel does not meter copying it to the host.
 const MAX_RESULT_BYTES: usize = 256 << 10;
 
@@ -29,6 +34,8 @@ enum Exports {
         indices: Box<v3::PolicyIndices>,
         panic_buffer: ComponentExportIndex,
         extension: Option<ExtensionIndices>,
+        stream_labels: Option<WithLabelsIndices>,
+        reporting: Option<ReportingIndices>,
         take_exception: Option<ComponentExportIndex>,
     },
 }
@@ -58,10 +65,16 @@ impl Linked {
                 };
                 let panic_buffer = find(DIAGNOSTICS, "panic-buffer")
                     .ok_or_else(|| wasmtime::Error::msg("no export `panic-buffer`"))?;
-                let is_extended =
-                    kind.exports(component.engine()).any(|(name, _)| name.starts_with("headwater:context/"));
-                let extension = is_extended.then(|| ExtensionIndices::new(&pre)).transpose()?;
-                Exports::V3 { indices, panic_buffer, extension, take_exception: find(EXCEPTIONS, "take") }
+                let has =
+                    |start: &str| kind.exports(component.engine()).any(|(name, _)| name.starts_with(start));
+                Exports::V3 {
+                    indices,
+                    panic_buffer,
+                    extension: has("headwater:context/").then(|| ExtensionIndices::new(&pre)).transpose()?,
+                    stream_labels: has(STREAM_LABELS).then(|| WithLabelsIndices::new(&pre)).transpose()?,
+                    reporting: has(REPORTING).then(|| ReportingIndices::new(&pre)).transpose()?,
+                    take_exception: find(EXCEPTIONS, "take"),
+                }
             }
             indices => Exports::V2(indices?),
         };
@@ -123,6 +136,26 @@ impl Linked {
         }
     }
 
+    /// The interface for stream labels of the instance in `store`, if the component exports it.
+    pub(crate) fn stream_labels(&self, store: &mut Store<Guest>) -> wasmtime::Result<Option<WithLabels>> {
+        match (&*self.exports, store.data().instance) {
+            (Exports::V3 { stream_labels: Some(indices), .. }, Some(instance)) => {
+                indices.load(store, &instance).map(Some)
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// The interface for reports of the instance in `store`, if the component exports it.
+    pub(crate) fn reporting(&self, store: &mut Store<Guest>) -> wasmtime::Result<Option<Reporting>> {
+        match (&*self.exports, store.data().instance) {
+            (Exports::V3 { reporting: Some(indices), .. }, Some(instance)) => {
+                indices.load(store, &instance).map(Some)
+            }
+            _ => Ok(None),
+        }
+    }
+
     /// Has the policy validate `config`. Blocks.
     pub(crate) fn configure(&self, config: &Config) -> Result<Program, ConfigError> {
         Ok(self.with(config::prepare(self, config)?))
@@ -146,9 +179,18 @@ impl Program {
         &self.linked
     }
 
-    /// Whether routing calls receive the request.
+    /// Whether routing sees anything of the request, which includes the labels of its stream.
     pub(crate) fn needs_request(&self) -> bool {
+        self.prepared.needs_request || !self.prepared.label_keys.route.is_empty()
+    }
+
+    /// Whether routing calls `route-request` instead of `route`.
+    pub(crate) fn calls_route_request(&self) -> bool {
         self.prepared.needs_request
+    }
+
+    pub(crate) fn label_keys(&self) -> &LabelKeys {
+        &self.prepared.label_keys
     }
 
     pub(crate) fn inputs(&self) -> Inputs {

@@ -14,12 +14,14 @@ use crate::context;
 use crate::counters::{Cause, Counters};
 use crate::engine::Limits;
 use crate::fault::Fault;
+use crate::labels::LabelKeys;
 use crate::placement::{self, MeteredVerdict, PlaceInput};
 use crate::program::{Linked, Program};
 use crate::routing::Pool;
 use headwater_node_metadata::decision::{Config, Context, Inputs, OnFailure, Trigger};
-use headwater_node_metadata::{Candidate, Load, NodeId, Reported, Subject, least_ratio};
+use headwater_node_metadata::{Candidate, Load, NodeId, Reported, StreamLabels, Subject, least_ratio};
 use serde::Deserialize;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
@@ -155,6 +157,8 @@ pub struct Trial {
     pub(crate) counters: Counters,
     description: Description,
     pub(crate) on_failure: OnFailure,
+    /// Replace those of each stream.
+    stream_labels: Option<StreamLabels>,
     first_refusal: OnceLock<String>,
     first_failure: OnceLock<String>,
 }
@@ -176,6 +180,18 @@ impl Trial {
         Trial { on_failure, ..self }
     }
 
+    /// Places every stream as if it had these labels.
+    pub fn with_stream_labels(self, labels: StreamLabels) -> Trial {
+        Trial { stream_labels: Some(labels), ..self }
+    }
+
+    fn labelled<'a>(&self, subject: &'a Subject) -> Cow<'a, Subject> {
+        match &self.stream_labels {
+            Some(labels) => Cow::Owned(Subject { labels: labels.clone(), ..subject.clone() }),
+            None => Cow::Borrowed(subject),
+        }
+    }
+
     pub(crate) fn new(placement: Program, description: Description) -> Trial {
         let routing = Pool::new(placement.clone(), Limits::STANDARD, 1);
         Trial {
@@ -184,6 +200,7 @@ impl Trial {
             counters: Counters::default(),
             description,
             on_failure: OnFailure::Fallback,
+            stream_labels: None,
             first_refusal: OnceLock::new(),
             first_failure: OnceLock::new(),
         }
@@ -227,6 +244,11 @@ impl Trial {
         self.placement.inputs()
     }
 
+    /// The stream labels that the configuration reads.
+    pub fn label_keys(&self) -> &LabelKeys {
+        self.placement.label_keys()
+    }
+
     /// A stream's group. The error is the message of a failure.
     pub fn group(&self, name: &str) -> Result<Option<Arc<str>>, Arc<str>> {
         context::group(&self.placement, Limits::STANDARD, name).map_err(|Fault { message, .. }| {
@@ -254,6 +276,7 @@ impl Trial {
         if candidates.is_empty() {
             return Ok(Decided::default());
         }
+        let subject = &*self.labelled(subject);
         let input = PlaceInput { subject, candidates, previous, trigger, context: Some(context) };
         self.interpret(
             subject,

@@ -6,11 +6,12 @@ use crate::context;
 use crate::counters::Cause;
 use crate::engine::{Guest, Limits};
 use crate::fault::{Fault, check_call};
+use crate::labels;
 use crate::placement::{self, PlaceInput};
 use crate::program::{Instance, Program};
 use crate::routing::{self, Action, Operation, Ownership, RequestData, RouteRequest};
 use headwater_node_metadata::decision::{self, Context, Group, Inputs, NodeContext, Rates, Traffic, Trigger};
-use headwater_node_metadata::{Candidate, Load, Needs, NodeId, Reported, StreamId, Subject};
+use headwater_node_metadata::{Candidate, Load, Needs, NodeId, Reported, StreamId, StreamLabels, Subject};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -50,7 +51,10 @@ pub(crate) fn run(
     for size in [0, 1, 2, 3, 7, nodes, largest].into_iter().filter(|size| *size >= smallest) {
         for (variant, trigger) in (0..4).zip(&mut triggers) {
             check_deadline(time)?;
-            let (subject, candidates) = case(size, variant, needs);
+            let (mut subject, candidates) = case(size, variant, needs);
+            if variant % 2 == 1 {
+                subject.labels = made_up_labels(&strict.label_keys().place);
+            }
             let trigger = if size == 1 && variant == 3 { Trigger::Check } else { trigger };
             let previous = (trigger != Trigger::FirstUse).then_some(NodeId(1 + variant));
             let group = group(strict, standard, &subject.name)?;
@@ -192,8 +196,14 @@ pub(crate) fn case(size: usize, variant: u64, needs: Needs) -> (Subject, Vec<Can
         content_type: "application/json".into(),
         proposer: NodeId(1 + variant),
         proposer_labels: label(variant),
+        labels: StreamLabels::default(),
     };
     (subject, candidates)
+}
+
+/// A label for each key. Some of the made-up nodes are in a zone of that name.
+fn made_up_labels(keys: &[String]) -> StreamLabels {
+    keys.iter().map(|key| (key, "a")).collect()
 }
 
 /// Runs every kind of route on both a fresh instance and a reused one.
@@ -238,13 +248,14 @@ fn every_route() -> impl Iterator<Item = (NodeId, Operation, Ownership)> {
     })
 }
 
-/// Requests with each kind of client address, with and without the headers that the policy names.
+/// Requests with each kind of client address, with and without the headers and labels that the policy names.
 fn requests(program: &Program) -> [RequestData; 3] {
     let request = |client: IpAddr| RequestData {
         path: "/tenant-1/streams%20with/a-name".to_owned(),
         host: "streams.example:4437".to_owned(),
         client: Some(client),
         headers: program.headers().iter().map(|name| (name.clone(), "1".to_owned())).collect(),
+        labels: made_up_labels(&program.label_keys().route),
     };
     [
         request([192, 0, 2, 1].into()),
@@ -267,7 +278,8 @@ fn route(
             instance.insert((store, created))
         }
     };
-    let allowance = program.linked().allowance("route", limits.route_fuel);
+    let fuel = limits.route_fuel + labels::fuel(&program.label_keys().route);
+    let allowance = program.linked().allowance("route", fuel);
     Guest::refuel(store, allowance);
     let result = routing::call(store, instance, program, request);
     Ok((check_call(store, result)?, allowance.fuel - store.get_fuel().unwrap_or(0)))

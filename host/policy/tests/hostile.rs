@@ -44,6 +44,7 @@ fn subject(name: &str) -> Subject {
         content_type: "text/plain".into(),
         proposer: NodeId(1),
         proposer_labels: BTreeMap::new(),
+        labels: Default::default(),
     }
 }
 

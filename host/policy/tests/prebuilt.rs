@@ -87,6 +87,12 @@ fn the_built_in_policy_is_the_prebuilt_one() {
 }
 
 #[test]
+fn the_default_policy_is_short() {
+    let source = std::fs::read_to_string(Workspace::default().root().join("guest/least-ratio/src/lib.rs"));
+    assert!(source.expect("readable").lines().count() < 50);
+}
+
+#[test]
 fn components_match_their_native_builds() {
     let workspace = Workspace::default();
     for name in workspace.policies().expect("policies") {
@@ -95,7 +101,8 @@ fn components_match_their_native_builds() {
         assert_eq!(report.description.name, name);
         let interfaces = ["about", "configuration", "diagnostics", "placement", "routing"];
         let ours = interfaces.into_iter().map(|it| format!("headwater:policy/{it}@0.3.0"));
-        let ours = ours.chain(["headwater:context/inputs@0.1.0".to_owned()]);
+        let optional = ["context/inputs", "extras/stream-labels", "extras/reporting"];
+        let ours = ours.chain(optional.map(|interface| format!("headwater:{interface}@0.1.0")));
         assert_eq!(BTreeSet::from_iter(report.exports), BTreeSet::from_iter(ours), "{name}");
         decides_as_native(&name, &component);
     }

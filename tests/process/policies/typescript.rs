@@ -35,10 +35,18 @@ const ADDITIONS: &str = r#"
     if (name === "/rooms/echo/1") {
       return { reason: JSON.stringify([context?.cause, context?.group, context?.nodes.map((node) => node.labels)]) }
     }
+    if (name === "/labelled") return { refuse: JSON.stringify(input.streamLabels) }
     return place(input, config)
   },
+  labelKeys: ({ zone }) => (zone === "labels" ? { place: ["plan"], route: ["status"] } : {}),
+  report({ zone }) {
+    if (zone !== "nowhere") return {}
+    const routes = [{ line: 1, path: "/", operations: ["append" as const], rejects: true }]
+    return { routes, errors: [{ line: 1, message: "no such zone" }] }
+  },
   headers: ["User-Agent"],
-  route({ operation, here, owner, request }) {
+  route({ operation, here, owner, request, streamLabels }) {
+    if (streamLabels?.status) return { reject: 403, reason: JSON.stringify(streamLabels) }
     console.warn(operation)
     const agent = request?.headers["User-Agent"]
     if (agent === "robot" && agent === request?.headers["user-agent"]) return { reject: 403, reason: agent }
@@ -59,6 +67,34 @@ route = [{ name = "route", here = 9, operation = "tail", ownership = "unplaced",
 const IN_ZONE: &str = r#"
 nodes = [{ id = 1 }, { id = 2, labels = { zone = "ZONE" } }]
 place = [{ name = "in the zone", stream = "/rooms/a/chat", expect = 2 }]
+"#;
+
+const LABELLED: &str = r#"
+config = '{ "zone": "labels" }'
+nodes = [{ id = 1 }]
+
+[[place]]
+name = "placement sees its labels"
+stream = "/labelled"
+stream-labels = { plan = "pro", status = "suspended" }
+expect = "refused"
+reason = '{"plan":"pro"}'
+
+[[route]]
+name = "routing sees its labels"
+here = 1
+operation = "append"
+ownership = "unplaced"
+stream-labels = { plan = "pro", status = "suspended" }
+expect = { reject = 403 }
+reason = '{"status":"suspended"}'
+
+[[route]]
+name = "the next call does not"
+here = 1
+operation = "append"
+ownership = "unplaced"
+expect = "here"
 "#;
 
 const UNSUPPORTED: &str = r#"
@@ -128,6 +164,10 @@ fn check_offline(project: &Path) -> Result<()> {
     let suite = Suite::parse(&fs::read_to_string(project.join("scenarios/basic.toml"))?)?;
     let outcomes = suite.run(&Loaded::new(&component, None)?.trial(&suite.config())?)?;
     ensure!(outcomes.len() == 5 && outcomes.iter().all(|outcome| outcome.passed()), "{outcomes:?}");
+
+    let suite = Suite::parse(LABELLED)?;
+    let outcomes = suite.run(&Loaded::new(&component, None)?.trial(&suite.config())?)?;
+    ensure!(outcomes.iter().all(|outcome| outcome.passed()), "{outcomes:?}");
     check_loading(&component)
 }
 
@@ -198,6 +238,11 @@ async fn decide_on_nodes(project: &Path) -> Result<()> {
     ensure!(String::from_utf8(untrusted.stderr)?.contains("--trusted"));
     let source = project.display().to_string();
     node.command(&["policy", "deploy", &source, "--config", &config, "--on-failure", "fallback"]).await?;
+
+    fs::write(&config, r#"{ "zone": "nowhere" }"#)?;
+    let reported = node.try_command(&["policy", "activate", "rooms", "--config", &config]).await?;
+    let reported = String::from_utf8(reported.stderr)?;
+    ensure!(reported.contains("no such zone"), "{reported}");
 
     let mut pull = Command::new(BINARY);
     pull.args(["policy", "pull", "--admin", node.admin().base()]).current_dir(cluster.dir());

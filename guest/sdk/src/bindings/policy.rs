@@ -763,6 +763,1174 @@ pub mod exports {
                 );
             }
         }
+        pub mod extras {
+            /// The labels that a stream has from its prefixes. A configuration that asks for any needs cluster version 23.
+            #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
+            pub mod stream_labels {
+                #[used]
+                #[doc(hidden)]
+                static __FORCE_SECTION_REF: fn() = super::super::super::super::__link_custom_section_describing_imports;
+                use super::super::super::super::_rt;
+                #[derive(Clone)]
+                pub struct Label {
+                    pub key: _rt::String,
+                    pub value: _rt::String,
+                }
+                impl ::core::fmt::Debug for Label {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("Label")
+                            .field("key", &self.key)
+                            .field("value", &self.value)
+                            .finish()
+                    }
+                }
+                /// Up to 64 keys each.
+                #[derive(Clone)]
+                pub struct Keys {
+                    /// The labels that `place` reads.
+                    pub place: _rt::Vec<_rt::String>,
+                    /// The labels that `route` and `route-request` read.
+                    pub route: _rt::Vec<_rt::String>,
+                }
+                impl ::core::fmt::Debug for Keys {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("Keys")
+                            .field("place", &self.place)
+                            .field("route", &self.route)
+                            .finish()
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case, unused_unsafe)]
+                pub unsafe fn _export_wants_cabi<T_: Guest>(
+                    arg0: *mut u8,
+                    arg1: usize,
+                ) -> *mut u8 {
+                    unsafe {
+                        #[cfg(target_family = "wasm")] _rt::run_ctors_once();
+                        let result1 = {
+                            let len0 = arg1;
+                            let bytes0 = _rt::Vec::from_raw_parts(
+                                arg0.cast(),
+                                len0,
+                                len0,
+                            );
+                            T_::wants(_rt::string_lift(bytes0))
+                        };
+                        let ptr2 = (&raw mut _RET_AREA.0).cast::<u8>();
+                        let Keys { place: place3, route: route3 } = result1;
+                        let vec5 = place3;
+                        let len5 = vec5.len();
+                        let layout5 = _rt::alloc::Layout::from_size_align(
+                                vec5.len() * (2 * ::core::mem::size_of::<*const u8>()),
+                                ::core::mem::size_of::<*const u8>(),
+                            )
+                            .unwrap();
+                        let (result5, _cleanup5) = wit_bindgen::rt::Cleanup::new(
+                            layout5,
+                        );
+                        if let Some(cleanup) = _cleanup5 {
+                            cleanup.forget();
+                        }
+                        for (i, e) in vec5.into_iter().enumerate() {
+                            let base = result5
+                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let vec4 = (e.into_bytes()).into_boxed_slice();
+                                let ptr4 = vec4.as_ptr().cast::<u8>();
+                                let len4 = vec4.len();
+                                ::core::mem::forget(vec4);
+                                *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len4;
+                                *base.add(0).cast::<*mut u8>() = ptr4.cast_mut();
+                            }
+                        }
+                        *ptr2.add(::core::mem::size_of::<*const u8>()).cast::<usize>() = len5;
+                        *ptr2.add(0).cast::<*mut u8>() = result5;
+                        let vec7 = route3;
+                        let len7 = vec7.len();
+                        let layout7 = _rt::alloc::Layout::from_size_align(
+                                vec7.len() * (2 * ::core::mem::size_of::<*const u8>()),
+                                ::core::mem::size_of::<*const u8>(),
+                            )
+                            .unwrap();
+                        let (result7, _cleanup7) = wit_bindgen::rt::Cleanup::new(
+                            layout7,
+                        );
+                        if let Some(cleanup) = _cleanup7 {
+                            cleanup.forget();
+                        }
+                        for (i, e) in vec7.into_iter().enumerate() {
+                            let base = result7
+                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let vec6 = (e.into_bytes()).into_boxed_slice();
+                                let ptr6 = vec6.as_ptr().cast::<u8>();
+                                let len6 = vec6.len();
+                                ::core::mem::forget(vec6);
+                                *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len6;
+                                *base.add(0).cast::<*mut u8>() = ptr6.cast_mut();
+                            }
+                        }
+                        *ptr2
+                            .add(3 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>() = len7;
+                        *ptr2
+                            .add(2 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>() = result7;
+                        ptr2
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case)]
+                pub unsafe fn __post_return_wants<T_: Guest>(arg0: *mut u8) {
+                    unsafe {
+                        let l0 = *arg0.add(0).cast::<*mut u8>();
+                        let l1 = *arg0
+                            .add(::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        let base4 = l0;
+                        let len4 = l1;
+                        for i in 0..len4 {
+                            let base = base4
+                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let l2 = *base.add(0).cast::<*mut u8>();
+                                let l3 = *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l2, l3, 1);
+                            }
+                        }
+                        _rt::cabi_dealloc(
+                            base4,
+                            len4 * (2 * ::core::mem::size_of::<*const u8>()),
+                            ::core::mem::size_of::<*const u8>(),
+                        );
+                        let l5 = *arg0
+                            .add(2 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>();
+                        let l6 = *arg0
+                            .add(3 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        let base9 = l5;
+                        let len9 = l6;
+                        for i in 0..len9 {
+                            let base = base9
+                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let l7 = *base.add(0).cast::<*mut u8>();
+                                let l8 = *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l7, l8, 1);
+                            }
+                        }
+                        _rt::cabi_dealloc(
+                            base9,
+                            len9 * (2 * ::core::mem::size_of::<*const u8>()),
+                            ::core::mem::size_of::<*const u8>(),
+                        );
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case, unused_unsafe)]
+                pub unsafe fn _export_set_labels_cabi<T_: Guest>(
+                    arg0: *mut u8,
+                    arg1: usize,
+                ) {
+                    unsafe {
+                        #[cfg(target_family = "wasm")] _rt::run_ctors_once();
+                        {
+                            let base6 = arg0;
+                            let len6 = arg1;
+                            let mut result6 = _rt::Vec::with_capacity(len6);
+                            for i in 0..len6 {
+                                let base = base6
+                                    .add(i * (4 * ::core::mem::size_of::<*const u8>()));
+                                let e6 = {
+                                    let l0 = *base.add(0).cast::<*mut u8>();
+                                    let l1 = *base
+                                        .add(::core::mem::size_of::<*const u8>())
+                                        .cast::<usize>();
+                                    let len2 = l1;
+                                    let bytes2 = _rt::Vec::from_raw_parts(
+                                        l0.cast(),
+                                        len2,
+                                        len2,
+                                    );
+                                    let l3 = *base
+                                        .add(2 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<*mut u8>();
+                                    let l4 = *base
+                                        .add(3 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<usize>();
+                                    let len5 = l4;
+                                    let bytes5 = _rt::Vec::from_raw_parts(
+                                        l3.cast(),
+                                        len5,
+                                        len5,
+                                    );
+                                    Label {
+                                        key: _rt::string_lift(bytes2),
+                                        value: _rt::string_lift(bytes5),
+                                    }
+                                };
+                                result6.push(e6);
+                            }
+                            _rt::cabi_dealloc(
+                                base6,
+                                len6 * (4 * ::core::mem::size_of::<*const u8>()),
+                                ::core::mem::size_of::<*const u8>(),
+                            );
+                            T_::set_labels(result6)
+                        };
+                    }
+                }
+                pub trait Guest {
+                    /// The labels that a configuration reads. Called after `prepare` has accepted the same text.
+                    #[allow(async_fn_in_trait)]
+                    fn wants(text: _rt::String) -> Keys;
+                    /// Called on the same instance before each placement or routing call that has keys. The list has those of the
+                    /// labels that the stream has, sorted by key.
+                    #[allow(async_fn_in_trait)]
+                    fn set_labels(labels: _rt::Vec<Label>) -> ();
+                }
+                #[doc(hidden)]
+                #[macro_export]
+                macro_rules! __export_headwater_extras_stream_labels_0_1_0_cabi {
+                    ($ty:ident with_types_in $($path_to_types:tt)*) => {
+                        const _ : () = { #[cfg_attr(target_family = "wasm", unsafe
+                        (export_name = "headwater:extras/stream-labels@0.1.0#wants"))]
+                        #[cfg_attr(not(target_family = "wasm"), unsafe (export_name =
+                        "headwaterX3AextrasX2Fstream_labelsX400X2E1X2E0X23wants"))]
+                        unsafe extern "C" fn export_wants(arg0 : * mut u8, arg1 : usize,)
+                        -> * mut u8 { unsafe { $($path_to_types)*::
+                        _export_wants_cabi::<$ty > (arg0, arg1) } }
+                        #[cfg_attr(target_family = "wasm", unsafe (export_name =
+                        "cabi_post_headwater:extras/stream-labels@0.1.0#wants"))]
+                        #[cfg_attr(not(target_family = "wasm"), unsafe (export_name =
+                        "cabi_post_headwaterX3AextrasX2Fstream_labelsX400X2E1X2E0X23wants"))]
+                        unsafe extern "C" fn _post_return_wants(arg0 : * mut u8,) {
+                        unsafe { $($path_to_types)*:: __post_return_wants::<$ty > (arg0)
+                        } } #[cfg_attr(target_family = "wasm", unsafe (export_name =
+                        "headwater:extras/stream-labels@0.1.0#set-labels"))]
+                        #[cfg_attr(not(target_family = "wasm"), unsafe (export_name =
+                        "headwaterX3AextrasX2Fstream_labelsX400X2E1X2E0X23set_labels"))]
+                        unsafe extern "C" fn export_set_labels(arg0 : * mut u8, arg1 :
+                        usize,) { unsafe { $($path_to_types)*::
+                        _export_set_labels_cabi::<$ty > (arg0, arg1) } } };
+                    };
+                }
+                #[doc(hidden)]
+                pub use __export_headwater_extras_stream_labels_0_1_0_cabi;
+                #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                struct _RetArea(
+                    [::core::mem::MaybeUninit<
+                        u8,
+                    >; 4 * ::core::mem::size_of::<*const u8>()],
+                );
+                static mut _RET_AREA: _RetArea = _RetArea(
+                    [::core::mem::MaybeUninit::uninit(); 4
+                        * ::core::mem::size_of::<*const u8>()],
+                );
+            }
+            /// What a configuration does, for checks, rehearsals and caching. No placement or route depends on it.
+            #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
+            pub mod reporting {
+                #[used]
+                #[doc(hidden)]
+                static __FORCE_SECTION_REF: fn() = super::super::super::super::__link_custom_section_describing_imports;
+                use super::super::super::super::_rt;
+                #[derive(Clone)]
+                pub struct Label {
+                    pub key: _rt::String,
+                    pub value: _rt::String,
+                }
+                impl ::core::fmt::Debug for Label {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("Label")
+                            .field("key", &self.key)
+                            .field("value", &self.value)
+                            .finish()
+                    }
+                }
+                #[repr(u8)]
+                #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+                pub enum Operation {
+                    Create,
+                    Append,
+                    Read,
+                    Tail,
+                    Inspect,
+                    Delete,
+                }
+                impl ::core::fmt::Debug for Operation {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        match self {
+                            Operation::Create => {
+                                f.debug_tuple("Operation::Create").finish()
+                            }
+                            Operation::Append => {
+                                f.debug_tuple("Operation::Append").finish()
+                            }
+                            Operation::Read => f.debug_tuple("Operation::Read").finish(),
+                            Operation::Tail => f.debug_tuple("Operation::Tail").finish(),
+                            Operation::Inspect => {
+                                f.debug_tuple("Operation::Inspect").finish()
+                            }
+                            Operation::Delete => {
+                                f.debug_tuple("Operation::Delete").finish()
+                            }
+                        }
+                    }
+                }
+                impl Operation {
+                    #[doc(hidden)]
+                    pub unsafe fn _lift(val: u8) -> Operation {
+                        if !cfg!(debug_assertions) {
+                            return unsafe { ::core::mem::transmute(val) };
+                        }
+                        match val {
+                            0 => Operation::Create,
+                            1 => Operation::Append,
+                            2 => Operation::Read,
+                            3 => Operation::Tail,
+                            4 => Operation::Inspect,
+                            5 => Operation::Delete,
+                            _ => panic!("invalid enum discriminant"),
+                        }
+                    }
+                }
+                /// Met by a stream that has this label with one of the values.
+                #[derive(Clone)]
+                pub struct Condition {
+                    pub key: _rt::String,
+                    pub values: _rt::Vec<_rt::String>,
+                }
+                impl ::core::fmt::Debug for Condition {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("Condition")
+                            .field("key", &self.key)
+                            .field("values", &self.values)
+                            .finish()
+                    }
+                }
+                #[derive(Clone)]
+                pub struct PlacementRule {
+                    /// Where it starts in the configuration, counted from 1.
+                    pub line: u32,
+                    /// The start of the names that it is about. A segment `*` stands for any segment.
+                    pub path: _rt::String,
+                }
+                impl ::core::fmt::Debug for PlacementRule {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("PlacementRule")
+                            .field("line", &self.line)
+                            .field("path", &self.path)
+                            .finish()
+                    }
+                }
+                /// Matches the requests that meet all of its conditions.
+                #[derive(Clone)]
+                pub struct RouteRule {
+                    pub line: u32,
+                    pub path: _rt::String,
+                    /// Empty for all operations.
+                    pub operations: _rt::Vec<Operation>,
+                    /// Networks such as `10.0.0.0/8`, or addresses. Empty for all clients.
+                    pub clients: _rt::Vec<_rt::String>,
+                    pub when: _rt::Vec<Condition>,
+                    pub rejects: bool,
+                    /// The named address that it redirects to.
+                    pub address: ::core::option::Option<_rt::String>,
+                }
+                impl ::core::fmt::Debug for RouteRule {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("RouteRule")
+                            .field("line", &self.line)
+                            .field("path", &self.path)
+                            .field("operations", &self.operations)
+                            .field("clients", &self.clients)
+                            .field("when", &self.when)
+                            .field("rejects", &self.rejects)
+                            .field("address", &self.address)
+                            .finish()
+                    }
+                }
+                #[derive(Clone)]
+                pub struct Finding {
+                    pub line: u32,
+                    pub message: _rt::String,
+                }
+                impl ::core::fmt::Debug for Finding {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("Finding")
+                            .field("line", &self.line)
+                            .field("message", &self.message)
+                            .finish()
+                    }
+                }
+                #[derive(Clone)]
+                pub struct Report {
+                    pub placements: _rt::Vec<PlacementRule>,
+                    /// The first that matches a request applies. Rehearsals make up requests for them.
+                    pub routes: _rt::Vec<RouteRule>,
+                    /// Whether `routes` show every way in which a rejection depends on the client. If not, all reads are private
+                    /// under a configuration that sees the client's address or a header.
+                    pub routes_are_complete: bool,
+                    /// Rules that would not hold. They stop a deployment, but a stored configuration still loads.
+                    pub errors: _rt::Vec<Finding>,
+                    pub warnings: _rt::Vec<Finding>,
+                }
+                impl ::core::fmt::Debug for Report {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("Report")
+                            .field("placements", &self.placements)
+                            .field("routes", &self.routes)
+                            .field("routes-are-complete", &self.routes_are_complete)
+                            .field("errors", &self.errors)
+                            .field("warnings", &self.warnings)
+                            .finish()
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case, unused_unsafe)]
+                pub unsafe fn _export_get_report_cabi<T_: Guest>(
+                    arg0: *mut u8,
+                    arg1: usize,
+                ) -> *mut u8 {
+                    unsafe {
+                        #[cfg(target_family = "wasm")] _rt::run_ctors_once();
+                        let result1 = {
+                            let len0 = arg1;
+                            let bytes0 = _rt::Vec::from_raw_parts(
+                                arg0.cast(),
+                                len0,
+                                len0,
+                            );
+                            T_::get_report(_rt::string_lift(bytes0))
+                        };
+                        let ptr2 = (&raw mut _RET_AREA.0).cast::<u8>();
+                        let Report {
+                            placements: placements3,
+                            routes: routes3,
+                            routes_are_complete: routes_are_complete3,
+                            errors: errors3,
+                            warnings: warnings3,
+                        } = result1;
+                        let vec6 = placements3;
+                        let len6 = vec6.len();
+                        let layout6 = _rt::alloc::Layout::from_size_align(
+                                vec6.len() * (3 * ::core::mem::size_of::<*const u8>()),
+                                ::core::mem::size_of::<*const u8>(),
+                            )
+                            .unwrap();
+                        let (result6, _cleanup6) = wit_bindgen::rt::Cleanup::new(
+                            layout6,
+                        );
+                        if let Some(cleanup) = _cleanup6 {
+                            cleanup.forget();
+                        }
+                        for (i, e) in vec6.into_iter().enumerate() {
+                            let base = result6
+                                .add(i * (3 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let PlacementRule { line: line4, path: path4 } = e;
+                                *base.add(0).cast::<i32>() = _rt::as_i32(line4);
+                                let vec5 = (path4.into_bytes()).into_boxed_slice();
+                                let ptr5 = vec5.as_ptr().cast::<u8>();
+                                let len5 = vec5.len();
+                                ::core::mem::forget(vec5);
+                                *base
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len5;
+                                *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr5.cast_mut();
+                            }
+                        }
+                        *ptr2.add(::core::mem::size_of::<*const u8>()).cast::<usize>() = len6;
+                        *ptr2.add(0).cast::<*mut u8>() = result6;
+                        let vec18 = routes3;
+                        let len18 = vec18.len();
+                        let layout18 = _rt::alloc::Layout::from_size_align(
+                                vec18.len() * (13 * ::core::mem::size_of::<*const u8>()),
+                                ::core::mem::size_of::<*const u8>(),
+                            )
+                            .unwrap();
+                        let (result18, _cleanup18) = wit_bindgen::rt::Cleanup::new(
+                            layout18,
+                        );
+                        if let Some(cleanup) = _cleanup18 {
+                            cleanup.forget();
+                        }
+                        for (i, e) in vec18.into_iter().enumerate() {
+                            let base = result18
+                                .add(i * (13 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let RouteRule {
+                                    line: line7,
+                                    path: path7,
+                                    operations: operations7,
+                                    clients: clients7,
+                                    when: when7,
+                                    rejects: rejects7,
+                                    address: address7,
+                                } = e;
+                                *base.add(0).cast::<i32>() = _rt::as_i32(line7);
+                                let vec8 = (path7.into_bytes()).into_boxed_slice();
+                                let ptr8 = vec8.as_ptr().cast::<u8>();
+                                let len8 = vec8.len();
+                                ::core::mem::forget(vec8);
+                                *base
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len8;
+                                *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr8.cast_mut();
+                                let vec9 = operations7;
+                                let len9 = vec9.len();
+                                let layout9 = _rt::alloc::Layout::from_size_align(
+                                        vec9.len() * 1,
+                                        1,
+                                    )
+                                    .unwrap();
+                                let (result9, _cleanup9) = wit_bindgen::rt::Cleanup::new(
+                                    layout9,
+                                );
+                                if let Some(cleanup) = _cleanup9 {
+                                    cleanup.forget();
+                                }
+                                for (i, e) in vec9.into_iter().enumerate() {
+                                    let base = result9.add(i * 1);
+                                    {
+                                        *base.add(0).cast::<u8>() = (e.clone() as i32) as u8;
+                                    }
+                                }
+                                *base
+                                    .add(4 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len9;
+                                *base
+                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = result9;
+                                let vec11 = clients7;
+                                let len11 = vec11.len();
+                                let layout11 = _rt::alloc::Layout::from_size_align(
+                                        vec11.len() * (2 * ::core::mem::size_of::<*const u8>()),
+                                        ::core::mem::size_of::<*const u8>(),
+                                    )
+                                    .unwrap();
+                                let (result11, _cleanup11) = wit_bindgen::rt::Cleanup::new(
+                                    layout11,
+                                );
+                                if let Some(cleanup) = _cleanup11 {
+                                    cleanup.forget();
+                                }
+                                for (i, e) in vec11.into_iter().enumerate() {
+                                    let base = result11
+                                        .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        let vec10 = (e.into_bytes()).into_boxed_slice();
+                                        let ptr10 = vec10.as_ptr().cast::<u8>();
+                                        let len10 = vec10.len();
+                                        ::core::mem::forget(vec10);
+                                        *base
+                                            .add(::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>() = len10;
+                                        *base.add(0).cast::<*mut u8>() = ptr10.cast_mut();
+                                    }
+                                }
+                                *base
+                                    .add(6 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len11;
+                                *base
+                                    .add(5 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = result11;
+                                let vec16 = when7;
+                                let len16 = vec16.len();
+                                let layout16 = _rt::alloc::Layout::from_size_align(
+                                        vec16.len() * (4 * ::core::mem::size_of::<*const u8>()),
+                                        ::core::mem::size_of::<*const u8>(),
+                                    )
+                                    .unwrap();
+                                let (result16, _cleanup16) = wit_bindgen::rt::Cleanup::new(
+                                    layout16,
+                                );
+                                if let Some(cleanup) = _cleanup16 {
+                                    cleanup.forget();
+                                }
+                                for (i, e) in vec16.into_iter().enumerate() {
+                                    let base = result16
+                                        .add(i * (4 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        let Condition { key: key12, values: values12 } = e;
+                                        let vec13 = (key12.into_bytes()).into_boxed_slice();
+                                        let ptr13 = vec13.as_ptr().cast::<u8>();
+                                        let len13 = vec13.len();
+                                        ::core::mem::forget(vec13);
+                                        *base
+                                            .add(::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>() = len13;
+                                        *base.add(0).cast::<*mut u8>() = ptr13.cast_mut();
+                                        let vec15 = values12;
+                                        let len15 = vec15.len();
+                                        let layout15 = _rt::alloc::Layout::from_size_align(
+                                                vec15.len() * (2 * ::core::mem::size_of::<*const u8>()),
+                                                ::core::mem::size_of::<*const u8>(),
+                                            )
+                                            .unwrap();
+                                        let (result15, _cleanup15) = wit_bindgen::rt::Cleanup::new(
+                                            layout15,
+                                        );
+                                        if let Some(cleanup) = _cleanup15 {
+                                            cleanup.forget();
+                                        }
+                                        for (i, e) in vec15.into_iter().enumerate() {
+                                            let base = result15
+                                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                            {
+                                                let vec14 = (e.into_bytes()).into_boxed_slice();
+                                                let ptr14 = vec14.as_ptr().cast::<u8>();
+                                                let len14 = vec14.len();
+                                                ::core::mem::forget(vec14);
+                                                *base
+                                                    .add(::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>() = len14;
+                                                *base.add(0).cast::<*mut u8>() = ptr14.cast_mut();
+                                            }
+                                        }
+                                        *base
+                                            .add(3 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>() = len15;
+                                        *base
+                                            .add(2 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<*mut u8>() = result15;
+                                    }
+                                }
+                                *base
+                                    .add(8 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len16;
+                                *base
+                                    .add(7 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = result16;
+                                *base
+                                    .add(9 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<u8>() = (match rejects7 {
+                                    true => 1,
+                                    false => 0,
+                                }) as u8;
+                                match address7 {
+                                    Some(e) => {
+                                        *base
+                                            .add(10 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (1i32) as u8;
+                                        let vec17 = (e.into_bytes()).into_boxed_slice();
+                                        let ptr17 = vec17.as_ptr().cast::<u8>();
+                                        let len17 = vec17.len();
+                                        ::core::mem::forget(vec17);
+                                        *base
+                                            .add(12 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>() = len17;
+                                        *base
+                                            .add(11 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<*mut u8>() = ptr17.cast_mut();
+                                    }
+                                    None => {
+                                        *base
+                                            .add(10 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (0i32) as u8;
+                                    }
+                                };
+                            }
+                        }
+                        *ptr2
+                            .add(3 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>() = len18;
+                        *ptr2
+                            .add(2 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>() = result18;
+                        *ptr2
+                            .add(4 * ::core::mem::size_of::<*const u8>())
+                            .cast::<u8>() = (match routes_are_complete3 {
+                            true => 1,
+                            false => 0,
+                        }) as u8;
+                        let vec21 = errors3;
+                        let len21 = vec21.len();
+                        let layout21 = _rt::alloc::Layout::from_size_align(
+                                vec21.len() * (3 * ::core::mem::size_of::<*const u8>()),
+                                ::core::mem::size_of::<*const u8>(),
+                            )
+                            .unwrap();
+                        let (result21, _cleanup21) = wit_bindgen::rt::Cleanup::new(
+                            layout21,
+                        );
+                        if let Some(cleanup) = _cleanup21 {
+                            cleanup.forget();
+                        }
+                        for (i, e) in vec21.into_iter().enumerate() {
+                            let base = result21
+                                .add(i * (3 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let Finding { line: line19, message: message19 } = e;
+                                *base.add(0).cast::<i32>() = _rt::as_i32(line19);
+                                let vec20 = (message19.into_bytes()).into_boxed_slice();
+                                let ptr20 = vec20.as_ptr().cast::<u8>();
+                                let len20 = vec20.len();
+                                ::core::mem::forget(vec20);
+                                *base
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len20;
+                                *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr20.cast_mut();
+                            }
+                        }
+                        *ptr2
+                            .add(6 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>() = len21;
+                        *ptr2
+                            .add(5 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>() = result21;
+                        let vec24 = warnings3;
+                        let len24 = vec24.len();
+                        let layout24 = _rt::alloc::Layout::from_size_align(
+                                vec24.len() * (3 * ::core::mem::size_of::<*const u8>()),
+                                ::core::mem::size_of::<*const u8>(),
+                            )
+                            .unwrap();
+                        let (result24, _cleanup24) = wit_bindgen::rt::Cleanup::new(
+                            layout24,
+                        );
+                        if let Some(cleanup) = _cleanup24 {
+                            cleanup.forget();
+                        }
+                        for (i, e) in vec24.into_iter().enumerate() {
+                            let base = result24
+                                .add(i * (3 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let Finding { line: line22, message: message22 } = e;
+                                *base.add(0).cast::<i32>() = _rt::as_i32(line22);
+                                let vec23 = (message22.into_bytes()).into_boxed_slice();
+                                let ptr23 = vec23.as_ptr().cast::<u8>();
+                                let len23 = vec23.len();
+                                ::core::mem::forget(vec23);
+                                *base
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len23;
+                                *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr23.cast_mut();
+                            }
+                        }
+                        *ptr2
+                            .add(8 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>() = len24;
+                        *ptr2
+                            .add(7 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>() = result24;
+                        ptr2
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case)]
+                pub unsafe fn __post_return_get_report<T_: Guest>(arg0: *mut u8) {
+                    unsafe {
+                        let l0 = *arg0.add(0).cast::<*mut u8>();
+                        let l1 = *arg0
+                            .add(::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        let base4 = l0;
+                        let len4 = l1;
+                        for i in 0..len4 {
+                            let base = base4
+                                .add(i * (3 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let l2 = *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l3 = *base
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l2, l3, 1);
+                            }
+                        }
+                        _rt::cabi_dealloc(
+                            base4,
+                            len4 * (3 * ::core::mem::size_of::<*const u8>()),
+                            ::core::mem::size_of::<*const u8>(),
+                        );
+                        let l5 = *arg0
+                            .add(2 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>();
+                        let l6 = *arg0
+                            .add(3 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        let base30 = l5;
+                        let len30 = l6;
+                        for i in 0..len30 {
+                            let base = base30
+                                .add(i * (13 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let l7 = *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l8 = *base
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l7, l8, 1);
+                                let l9 = *base
+                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l10 = *base
+                                    .add(4 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                let base11 = l9;
+                                let len11 = l10;
+                                _rt::cabi_dealloc(base11, len11 * 1, 1);
+                                let l12 = *base
+                                    .add(5 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l13 = *base
+                                    .add(6 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                let base16 = l12;
+                                let len16 = l13;
+                                for i in 0..len16 {
+                                    let base = base16
+                                        .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        let l14 = *base.add(0).cast::<*mut u8>();
+                                        let l15 = *base
+                                            .add(::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>();
+                                        _rt::cabi_dealloc(l14, l15, 1);
+                                    }
+                                }
+                                _rt::cabi_dealloc(
+                                    base16,
+                                    len16 * (2 * ::core::mem::size_of::<*const u8>()),
+                                    ::core::mem::size_of::<*const u8>(),
+                                );
+                                let l17 = *base
+                                    .add(7 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l18 = *base
+                                    .add(8 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                let base26 = l17;
+                                let len26 = l18;
+                                for i in 0..len26 {
+                                    let base = base26
+                                        .add(i * (4 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        let l19 = *base.add(0).cast::<*mut u8>();
+                                        let l20 = *base
+                                            .add(::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>();
+                                        _rt::cabi_dealloc(l19, l20, 1);
+                                        let l21 = *base
+                                            .add(2 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<*mut u8>();
+                                        let l22 = *base
+                                            .add(3 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>();
+                                        let base25 = l21;
+                                        let len25 = l22;
+                                        for i in 0..len25 {
+                                            let base = base25
+                                                .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                                            {
+                                                let l23 = *base.add(0).cast::<*mut u8>();
+                                                let l24 = *base
+                                                    .add(::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                _rt::cabi_dealloc(l23, l24, 1);
+                                            }
+                                        }
+                                        _rt::cabi_dealloc(
+                                            base25,
+                                            len25 * (2 * ::core::mem::size_of::<*const u8>()),
+                                            ::core::mem::size_of::<*const u8>(),
+                                        );
+                                    }
+                                }
+                                _rt::cabi_dealloc(
+                                    base26,
+                                    len26 * (4 * ::core::mem::size_of::<*const u8>()),
+                                    ::core::mem::size_of::<*const u8>(),
+                                );
+                                let l27 = i32::from(
+                                    *base
+                                        .add(10 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<u8>(),
+                                );
+                                match l27 {
+                                    0 => {}
+                                    _ => {
+                                        let l28 = *base
+                                            .add(11 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<*mut u8>();
+                                        let l29 = *base
+                                            .add(12 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>();
+                                        _rt::cabi_dealloc(l28, l29, 1);
+                                    }
+                                }
+                            }
+                        }
+                        _rt::cabi_dealloc(
+                            base30,
+                            len30 * (13 * ::core::mem::size_of::<*const u8>()),
+                            ::core::mem::size_of::<*const u8>(),
+                        );
+                        let l31 = *arg0
+                            .add(5 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>();
+                        let l32 = *arg0
+                            .add(6 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        let base35 = l31;
+                        let len35 = l32;
+                        for i in 0..len35 {
+                            let base = base35
+                                .add(i * (3 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let l33 = *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l34 = *base
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l33, l34, 1);
+                            }
+                        }
+                        _rt::cabi_dealloc(
+                            base35,
+                            len35 * (3 * ::core::mem::size_of::<*const u8>()),
+                            ::core::mem::size_of::<*const u8>(),
+                        );
+                        let l36 = *arg0
+                            .add(7 * ::core::mem::size_of::<*const u8>())
+                            .cast::<*mut u8>();
+                        let l37 = *arg0
+                            .add(8 * ::core::mem::size_of::<*const u8>())
+                            .cast::<usize>();
+                        let base40 = l36;
+                        let len40 = l37;
+                        for i in 0..len40 {
+                            let base = base40
+                                .add(i * (3 * ::core::mem::size_of::<*const u8>()));
+                            {
+                                let l38 = *base
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l39 = *base
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l38, l39, 1);
+                            }
+                        }
+                        _rt::cabi_dealloc(
+                            base40,
+                            len40 * (3 * ::core::mem::size_of::<*const u8>()),
+                            ::core::mem::size_of::<*const u8>(),
+                        );
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case, unused_unsafe)]
+                pub unsafe fn _export_load_moves_streams_cabi<T_: Guest>(
+                    arg0: *mut u8,
+                    arg1: usize,
+                ) -> i32 {
+                    unsafe {
+                        #[cfg(target_family = "wasm")] _rt::run_ctors_once();
+                        let result1 = {
+                            let len0 = arg1;
+                            let bytes0 = _rt::Vec::from_raw_parts(
+                                arg0.cast(),
+                                len0,
+                                len0,
+                            );
+                            T_::load_moves_streams(_rt::string_lift(bytes0))
+                        };
+                        match result1 {
+                            true => 1,
+                            false => 0,
+                        }
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case, unused_unsafe)]
+                pub unsafe fn _export_placement_rule_of_cabi<T_: Guest>(
+                    arg0: *mut u8,
+                    arg1: usize,
+                    arg2: *mut u8,
+                    arg3: usize,
+                ) -> *mut u8 {
+                    unsafe {
+                        #[cfg(target_family = "wasm")] _rt::run_ctors_once();
+                        let result8 = {
+                            let len0 = arg1;
+                            let bytes0 = _rt::Vec::from_raw_parts(
+                                arg0.cast(),
+                                len0,
+                                len0,
+                            );
+                            let base7 = arg2;
+                            let len7 = arg3;
+                            let mut result7 = _rt::Vec::with_capacity(len7);
+                            for i in 0..len7 {
+                                let base = base7
+                                    .add(i * (4 * ::core::mem::size_of::<*const u8>()));
+                                let e7 = {
+                                    let l1 = *base.add(0).cast::<*mut u8>();
+                                    let l2 = *base
+                                        .add(::core::mem::size_of::<*const u8>())
+                                        .cast::<usize>();
+                                    let len3 = l2;
+                                    let bytes3 = _rt::Vec::from_raw_parts(
+                                        l1.cast(),
+                                        len3,
+                                        len3,
+                                    );
+                                    let l4 = *base
+                                        .add(2 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<*mut u8>();
+                                    let l5 = *base
+                                        .add(3 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<usize>();
+                                    let len6 = l5;
+                                    let bytes6 = _rt::Vec::from_raw_parts(
+                                        l4.cast(),
+                                        len6,
+                                        len6,
+                                    );
+                                    Label {
+                                        key: _rt::string_lift(bytes3),
+                                        value: _rt::string_lift(bytes6),
+                                    }
+                                };
+                                result7.push(e7);
+                            }
+                            _rt::cabi_dealloc(
+                                base7,
+                                len7 * (4 * ::core::mem::size_of::<*const u8>()),
+                                ::core::mem::size_of::<*const u8>(),
+                            );
+                            T_::placement_rule_of(_rt::string_lift(bytes0), result7)
+                        };
+                        let ptr9 = (&raw mut _RET_AREA.0).cast::<u8>();
+                        match result8 {
+                            Some(e) => {
+                                *ptr9.add(0).cast::<u8>() = (1i32) as u8;
+                                *ptr9.add(4).cast::<i32>() = _rt::as_i32(e);
+                            }
+                            None => {
+                                *ptr9.add(0).cast::<u8>() = (0i32) as u8;
+                            }
+                        };
+                        ptr9
+                    }
+                }
+                pub trait Guest {
+                    /// Called after `prepare` has accepted the same text, and never during a placement.
+                    #[allow(async_fn_in_trait)]
+                    fn get_report(text: _rt::String) -> Report;
+                    /// Whether a change of load can make `place` prefer another node for an open stream. If not, a rebalance ignores
+                    /// load. Called after `prepare` has accepted the same text, and only with `needs.load`.
+                    #[allow(async_fn_in_trait)]
+                    fn load_moves_streams(text: _rt::String) -> bool;
+                    /// The index in `report.placements` of the rule that places a stream. Called after `load`.
+                    #[allow(async_fn_in_trait)]
+                    fn placement_rule_of(
+                        name: _rt::String,
+                        labels: _rt::Vec<Label>,
+                    ) -> ::core::option::Option<u32>;
+                }
+                #[doc(hidden)]
+                #[macro_export]
+                macro_rules! __export_headwater_extras_reporting_0_1_0_cabi {
+                    ($ty:ident with_types_in $($path_to_types:tt)*) => {
+                        const _ : () = { #[cfg_attr(target_family = "wasm", unsafe
+                        (export_name = "headwater:extras/reporting@0.1.0#get-report"))]
+                        #[cfg_attr(not(target_family = "wasm"), unsafe (export_name =
+                        "headwaterX3AextrasX2FreportingX400X2E1X2E0X23get_report"))]
+                        unsafe extern "C" fn export_get_report(arg0 : * mut u8, arg1 :
+                        usize,) -> * mut u8 { unsafe { $($path_to_types)*::
+                        _export_get_report_cabi::<$ty > (arg0, arg1) } }
+                        #[cfg_attr(target_family = "wasm", unsafe (export_name =
+                        "cabi_post_headwater:extras/reporting@0.1.0#get-report"))]
+                        #[cfg_attr(not(target_family = "wasm"), unsafe (export_name =
+                        "cabi_post_headwaterX3AextrasX2FreportingX400X2E1X2E0X23get_report"))]
+                        unsafe extern "C" fn _post_return_get_report(arg0 : * mut u8,) {
+                        unsafe { $($path_to_types)*:: __post_return_get_report::<$ty >
+                        (arg0) } } #[cfg_attr(target_family = "wasm", unsafe (export_name
+                        = "headwater:extras/reporting@0.1.0#load-moves-streams"))]
+                        #[cfg_attr(not(target_family = "wasm"), unsafe (export_name =
+                        "headwaterX3AextrasX2FreportingX400X2E1X2E0X23load_moves_streams"))]
+                        unsafe extern "C" fn export_load_moves_streams(arg0 : * mut u8,
+                        arg1 : usize,) -> i32 { unsafe { $($path_to_types)*::
+                        _export_load_moves_streams_cabi::<$ty > (arg0, arg1) } }
+                        #[cfg_attr(target_family = "wasm", unsafe (export_name =
+                        "headwater:extras/reporting@0.1.0#placement-rule-of"))]
+                        #[cfg_attr(not(target_family = "wasm"), unsafe (export_name =
+                        "headwaterX3AextrasX2FreportingX400X2E1X2E0X23placement_rule_of"))]
+                        unsafe extern "C" fn export_placement_rule_of(arg0 : * mut u8,
+                        arg1 : usize, arg2 : * mut u8, arg3 : usize,) -> * mut u8 {
+                        unsafe { $($path_to_types)*::
+                        _export_placement_rule_of_cabi::<$ty > (arg0, arg1, arg2, arg3) }
+                        } };
+                    };
+                }
+                #[doc(hidden)]
+                pub use __export_headwater_extras_reporting_0_1_0_cabi;
+                #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                struct _RetArea(
+                    [::core::mem::MaybeUninit<
+                        u8,
+                    >; 9 * ::core::mem::size_of::<*const u8>()],
+                );
+                static mut _RET_AREA: _RetArea = _RetArea(
+                    [::core::mem::MaybeUninit::uninit(); 9
+                        * ::core::mem::size_of::<*const u8>()],
+                );
+            }
+        }
         pub mod policy {
             #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
             pub mod about {
@@ -2390,6 +3558,65 @@ mod _rt {
             self as i64
         }
     }
+    pub fn as_i32<T: AsI32>(t: T) -> i32 {
+        t.as_i32()
+    }
+    pub trait AsI32 {
+        fn as_i32(self) -> i32;
+    }
+    impl<'a, T: Copy + AsI32> AsI32 for &'a T {
+        fn as_i32(self) -> i32 {
+            (*self).as_i32()
+        }
+    }
+    impl AsI32 for i32 {
+        #[inline]
+        fn as_i32(self) -> i32 {
+            self as i32
+        }
+    }
+    impl AsI32 for u32 {
+        #[inline]
+        fn as_i32(self) -> i32 {
+            self as i32
+        }
+    }
+    impl AsI32 for i16 {
+        #[inline]
+        fn as_i32(self) -> i32 {
+            self as i32
+        }
+    }
+    impl AsI32 for u16 {
+        #[inline]
+        fn as_i32(self) -> i32 {
+            self as i32
+        }
+    }
+    impl AsI32 for i8 {
+        #[inline]
+        fn as_i32(self) -> i32 {
+            self as i32
+        }
+    }
+    impl AsI32 for u8 {
+        #[inline]
+        fn as_i32(self) -> i32 {
+            self as i32
+        }
+    }
+    impl AsI32 for char {
+        #[inline]
+        fn as_i32(self) -> i32 {
+            self as i32
+        }
+    }
+    impl AsI32 for usize {
+        #[inline]
+        fn as_i32(self) -> i32 {
+            self as i32
+        }
+    }
     extern crate alloc as alloc_crate;
 }
 /// Generates `#[unsafe(no_mangle)]` functions to export the specified type as
@@ -2434,14 +3661,20 @@ macro_rules! __export_policy_impl {
         $($path_to_types_root)*::
         exports::headwater::context::inputs::__export_headwater_context_inputs_0_1_0_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::headwater::context::inputs);
+        $($path_to_types_root)*::
+        exports::headwater::extras::stream_labels::__export_headwater_extras_stream_labels_0_1_0_cabi!($ty
+        with_types_in $($path_to_types_root)*::
+        exports::headwater::extras::stream_labels); $($path_to_types_root)*::
+        exports::headwater::extras::reporting::__export_headwater_extras_reporting_0_1_0_cabi!($ty
+        with_types_in $($path_to_types_root)*:: exports::headwater::extras::reporting);
         const _ : () = { #[rustfmt::skip] #[cfg_attr(target_family = "wasm", unsafe
         (link_section =
         "component-type:wit-bindgen:0.64.1:headwater:sdk:policy:imports and exports"))]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
-        __WIT_BINDGEN_COMPONENT_TYPE : [u8; 2242] = *
+        __WIT_BINDGEN_COMPONENT_TYPE : [u8; 2892] = *
         b"\
-\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xc5\x10\x01A\x02\x01\
-A\x0d\x01B\x06\x01n\x03\x06labels\x04load\x07request\x04\0\x05needs\x03\0\0\x01r\
+\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xcf\x15\x01A\x02\x01\
+A\x11\x01B\x06\x01n\x03\x06labels\x04load\x07request\x04\0\x05needs\x03\0\0\x01r\
 \x04\x04names\x07versions\x07summarys\x05needs\x01\x04\0\x0bdescription\x03\0\x02\
 \x01@\0\0\x03\x04\0\x08describe\x01\x04\x04\0\x1cheadwater:policy/about@0.3.0\x05\
 \0\x01B\x0b\x01n\x03\x04path\x04host\x06client\x04\0\x0erequest-fields\x03\0\0\x01\
@@ -2488,9 +3721,23 @@ use\x05\x07traffic\x0e\x05group\x17\x05nodes\x18\x04\0\x07context\x03\0\x19\x01r
 texts\0\x03\x04\0\x05wants\x01\x1d\x01ks\x01@\x01\x04names\0\x1e\x04\0\x08group-\
 of\x01\x1f\x01@\x01\x07context\x1a\x01\0\x04\0\x0bset-context\x01\x20\x01p\x1c\x01\
 ps\x01@\x01\x0acandidates!\0\"\x04\0\x08warnings\x01#\x04\0\x1eheadwater:context\
-/inputs@0.1.0\x05\x06\x04\0\x14headwater:sdk/policy\x04\0\x0b\x0c\x01\0\x06polic\
-y\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.264.0\x10\
-wit-bindgen-rust\x060.64.1";
+/inputs@0.1.0\x05\x06\x01B\x0a\x01r\x02\x03keys\x05values\x04\0\x05label\x03\0\0\
+\x01ps\x01r\x02\x05place\x02\x05route\x02\x04\0\x04keys\x03\0\x03\x01@\x01\x04te\
+xts\0\x04\x04\0\x05wants\x01\x05\x01p\x01\x01@\x01\x06labels\x06\x01\0\x04\0\x0a\
+set-labels\x01\x07\x04\0$headwater:extras/stream-labels@0.1.0\x05\x07\x01B\x1d\x01\
+r\x02\x03keys\x05values\x04\0\x05label\x03\0\0\x01m\x06\x06create\x06append\x04r\
+ead\x04tail\x07inspect\x06delete\x04\0\x09operation\x03\0\x02\x01ps\x01r\x02\x03\
+keys\x06values\x04\x04\0\x09condition\x03\0\x05\x01r\x02\x04liney\x04paths\x04\0\
+\x0eplacement-rule\x03\0\x07\x01p\x03\x01p\x06\x01ks\x01r\x07\x04liney\x04paths\x0a\
+operations\x09\x07clients\x04\x04when\x0a\x07rejects\x7f\x07address\x0b\x04\0\x0a\
+route-rule\x03\0\x0c\x01r\x02\x04liney\x07messages\x04\0\x07finding\x03\0\x0e\x01\
+p\x08\x01p\x0d\x01p\x0f\x01r\x05\x0aplacements\x10\x06routes\x11\x13routes-are-c\
+omplete\x7f\x06errors\x12\x08warnings\x12\x04\0\x06report\x03\0\x13\x01@\x01\x04\
+texts\0\x14\x04\0\x0aget-report\x01\x15\x01@\x01\x04texts\0\x7f\x04\0\x12load-mo\
+ves-streams\x01\x16\x01p\x01\x01ky\x01@\x02\x04names\x06labels\x17\0\x18\x04\0\x11\
+placement-rule-of\x01\x19\x04\0\x20headwater:extras/reporting@0.1.0\x05\x08\x04\0\
+\x14headwater:sdk/policy\x04\0\x0b\x0c\x01\0\x06policy\x03\0\0\0G\x09producers\x01\
+\x0cprocessed-by\x02\x0dwit-component\x070.264.0\x10wit-bindgen-rust\x060.64.1";
         #[cfg(not(target_family = "wasm"))] const _ : () = { #[unsafe (export_name =
         "__wit_bindgen_world_headwaterX3AsdkX2Fpolicy")] unsafe extern "C" fn
         __wit_bindgen_world(len : * mut usize) -> * const u8 { if ! len.is_null() {

@@ -1,10 +1,12 @@
-//! Implements the exports of `wit/0.3.0/policy.wit` and `wit/context/context.wit` for a [`Policy`].
+//! Implements the exports of `wit/0.3.0`, `wit/context` and `wit/extras` for a [`Policy`].
 
+use super::report::{Condition, Finding, PlacementRule, Report, RouteRule};
 use super::{
-    Candidate, Cause, Choice, Context, Decision, Group, Inputs, Label, Load, NodeContext, Operation,
-    Ownership, Policy, Rates, Request, Status, Subject, Traffic, Trigger,
+    Candidate, Cause, Choice, Context, Decision, Group, Inputs, Label, LabelKeys, Load, NodeContext,
+    Operation, Ownership, Policy, Rates, Request, Status, StreamLabels, Subject, Traffic, Trigger,
 };
 use crate::bindings::policy::exports::headwater::context::inputs;
+use crate::bindings::policy::exports::headwater::extras::{reporting, stream_labels};
 use crate::bindings::policy::exports::headwater::policy::{about, configuration, placement, routing};
 use std::cell::{Cell, OnceCell};
 use std::mem::ManuallyDrop;
@@ -13,6 +15,8 @@ use std::net::IpAddr;
 thread_local! {
     /// The context of the next placement.
     static CONTEXT: Cell<Option<Context>> = const { Cell::new(None) };
+    /// The stream's labels in the next placement or route.
+    static LABELS: Cell<StreamLabels> = const { Cell::new(StreamLabels(Vec::new())) };
 }
 
 /// Storage for the loaded policy. `export_policy!` defines it, because statics cannot be generic.
@@ -66,7 +70,10 @@ impl<T: Instance> placement::Guest for T {
         let candidates: Vec<Candidate> = candidates.into_iter().map(Into::into).collect();
         // The instance ends with this call, so freeing the context would only cost fuel.
         let context = ManuallyDrop::new(CONTEXT.take().unwrap_or_default());
-        let verdict = with_policy::<T, _>(|policy| policy.place_with(&subject.into(), &candidates, &context));
+        let labels = ManuallyDrop::new(LABELS.take());
+        let verdict = with_policy::<T, _>(|policy| {
+            policy.place_by_labels(&subject.into(), &candidates, &context, &labels)
+        });
         let choice = match verdict.choice {
             Choice::Node(node) => placement::Choice::Node(node),
             Choice::NoPreference => placement::Choice::NoPreference,
@@ -107,8 +114,7 @@ impl<T: Instance> inputs::Guest for T {
 
 impl<T: Instance> routing::Guest for T {
     fn route(here: u64, operation: routing::Operation, ownership: routing::Ownership) -> routing::Decision {
-        let request = Request::default();
-        with_policy::<T, _>(|policy| policy.route(here, operation.into(), ownership.into(), &request)).into()
+        route::<T>(here, operation.into(), ownership.into(), &Request::default()).into()
     }
 
     fn route_request(
@@ -117,8 +123,76 @@ impl<T: Instance> routing::Guest for T {
         ownership: routing::Ownership,
         request: routing::Request,
     ) -> routing::Decision {
-        let request = request.into();
-        with_policy::<T, _>(|policy| policy.route(here, operation.into(), ownership.into(), &request)).into()
+        route::<T>(here, operation.into(), ownership.into(), &request.into()).into()
+    }
+}
+
+fn route<T: Instance>(here: u64, operation: Operation, ownership: Ownership, request: &Request) -> Decision {
+    let labels = LABELS.take();
+    with_policy::<T, _>(|policy| policy.route_by_labels(here, operation, ownership, request, &labels))
+}
+
+impl<T: Instance> stream_labels::Guest for T {
+    fn wants(text: String) -> stream_labels::Keys {
+        let LabelKeys { place, route } =
+            T::Policy::configure(&text).map(|policy| policy.label_keys()).unwrap_or_default();
+        stream_labels::Keys { place, route }
+    }
+
+    fn set_labels(labels: Vec<stream_labels::Label>) {
+        LABELS.set(labels.into_iter().map(|label| (label.key, label.value)).collect());
+    }
+}
+
+impl<T: Instance> reporting::Guest for T {
+    fn get_report(text: String) -> reporting::Report {
+        T::Policy::configure(&text).map(|policy| policy.report(&text)).unwrap_or_default().into()
+    }
+
+    fn load_moves_streams(text: String) -> bool {
+        T::Policy::configure(&text).map_or(true, |policy| policy.load_moves_streams())
+    }
+
+    fn placement_rule_of(name: String, labels: Vec<reporting::Label>) -> Option<u32> {
+        let labels = labels.into_iter().map(|label| (label.key, label.value)).collect();
+        with_policy::<T, _>(|policy| policy.placement_rule(&name, &labels))?.try_into().ok()
+    }
+}
+
+impl From<Report> for reporting::Report {
+    fn from(from: Report) -> Self {
+        let placement = |PlacementRule { line, path }| reporting::PlacementRule { line, path };
+        let finding = |Finding { line, message }| reporting::Finding { line, message };
+        Self {
+            placements: from.placements.into_iter().map(placement).collect(),
+            routes: from.routes.into_iter().map(Into::into).collect(),
+            routes_are_complete: from.routes_are_complete,
+            errors: from.errors.into_iter().map(finding).collect(),
+            warnings: from.warnings.into_iter().map(finding).collect(),
+        }
+    }
+}
+
+impl From<RouteRule> for reporting::RouteRule {
+    fn from(from: RouteRule) -> Self {
+        let RouteRule { line, path, operations, clients, when, rejects, address } = from;
+        let condition = |Condition { key, values }| reporting::Condition { key, values };
+        let operations = operations.into_iter().map(Into::into).collect();
+        let when = when.into_iter().map(condition).collect();
+        Self { line, path, operations, clients, when, rejects, address }
+    }
+}
+
+impl From<Operation> for reporting::Operation {
+    fn from(from: Operation) -> Self {
+        match from {
+            Operation::Create => Self::Create,
+            Operation::Append => Self::Append,
+            Operation::Read => Self::Read,
+            Operation::Tail => Self::Tail,
+            Operation::Inspect => Self::Inspect,
+            Operation::Delete => Self::Delete,
+        }
     }
 }
 

@@ -34,10 +34,12 @@ pub mod draw;
 #[cfg(target_arch = "wasm32")]
 #[doc(hidden)]
 pub mod exports;
+mod labels;
 pub mod pack;
 #[cfg(target_arch = "wasm32")]
 #[doc(hidden)]
 pub mod panic;
+pub mod report;
 pub mod spread;
 mod types;
 pub mod writers;
@@ -46,6 +48,7 @@ pub mod writers;
 pub use crate::__export_v3 as export_policy;
 pub use cluster::*;
 pub use context::*;
+pub use labels::*;
 pub use spread::{by_ratio, least_ratio};
 pub use types::*;
 
@@ -108,6 +111,57 @@ pub trait Policy: Sized + 'static {
     /// [`Description::with_request`]. The default is everything except headers.
     fn request_fields(&self) -> RequestFields {
         RequestFields { path: true, host: true, client: true, headers: Vec::new() }
+    }
+
+    /// Names the stream labels that this configuration reads. The default is none.
+    fn label_keys(&self) -> LabelKeys {
+        LabelKeys::default()
+    }
+
+    /// Chooses the owner of a stream or its group. Implement it instead of [`place`](Self::place) to use
+    /// [`label_keys`](Self::label_keys). The default calls [`place_with`](Self::place_with).
+    fn place_by_labels(
+        &self,
+        subject: &Subject,
+        candidates: &[Candidate],
+        context: &Context,
+        labels: &StreamLabels,
+    ) -> Verdict {
+        let _ = labels;
+        self.place_with(subject, candidates, context)
+    }
+
+    /// Routes a request. Implement it instead of [`route`](Self::route) to use [`label_keys`](Self::label_keys).
+    /// The default calls `route`.
+    fn route_by_labels(
+        &self,
+        here: NodeId,
+        operation: Operation,
+        ownership: Ownership,
+        request: &Request,
+        labels: &StreamLabels,
+    ) -> Decision {
+        let _ = labels;
+        self.route(here, operation, ownership, request)
+    }
+
+    /// Describes the configuration, which was parsed from `text`, for checks, rehearsals and caching. The default
+    /// reports nothing.
+    fn report(&self, text: &str) -> report::Report {
+        let _ = text;
+        report::Report::default()
+    }
+
+    /// Returns the index in [`Report::placements`](report::Report::placements) of the rule that places a stream.
+    fn placement_rule(&self, name: &str, labels: &StreamLabels) -> Option<usize> {
+        let _ = (name, labels);
+        None
+    }
+
+    /// Whether a change of load can make the policy prefer another node for an open stream. If not, a rebalance
+    /// ignores load. Ignored without [`Description::with_load`].
+    fn load_moves_streams(&self) -> bool {
+        true
     }
 
     /// Serializes the configuration for [`load`](Self::load). The default, `None`, passes the original text.

@@ -17,9 +17,11 @@ const SOURCES: &[(&str, &str)] = embed!(
     "src/v3/context.rs",
     "src/v3/draw.rs",
     "src/v3/exports.rs",
+    "src/v3/labels.rs",
     "src/v3/mod.rs",
     "src/v3/pack.rs",
     "src/v3/panic.rs",
+    "src/v3/report.rs",
     "src/v3/spread.rs",
     "src/v3/types.rs",
     "src/v3/writers.rs"

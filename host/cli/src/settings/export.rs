@@ -10,7 +10,7 @@ use anyhow::Result;
 use headwater_node_admin_api::Exit;
 use headwater_node_admin_api::policies::PolicyList;
 use headwater_node_env::Env;
-use headwater_node_policy::{digest_of, shipped};
+use headwater_node_policy::{digest_of, is_builtin, shipped};
 use serde_json::json;
 use toml_writer::{ToTomlKey, ToTomlValue};
 
@@ -33,8 +33,10 @@ pub(crate) async fn run(admin: AdminFlags, env: Env) -> Result<Exit> {
 /// Names a shipped policy so that it can also be applied to a cluster that does not store it.
 fn portable(list: &PolicyList) -> Policy {
     let mut policy = active_policy(list);
-    let shipped = shipped::names()
-        .find(|name| shipped::get(name).is_some_and(|bytes| digest_of(bytes).to_string() == list.active));
+    let is_active =
+        |name: &&str| shipped::get(name).is_some_and(|bytes| digest_of(bytes).to_string() == list.active);
+    let shipped =
+        if is_builtin(&list.active) { Some("least-ratio") } else { shipped::names().find(is_active) };
     if shipped.is_some() || policy.name.as_deref() == Some("native") {
         policy.digest = None;
         policy.path = shipped.map(|name| format!("builtin:{name}"));

@@ -1,13 +1,13 @@
 //! Calls the policy and turns its rejections into responses.
 
 use super::validate::{self, Route};
-use super::{PolicyInput, client_address};
+use super::{InView, PolicyInput, client_address};
 use crate::error::{Problem, RETRY_AFTER};
 use crate::request::Sender;
 use crate::target;
 use headwater_node_env::{Backoff, count};
 use headwater_node_metadata::{Effective, View, canonical_name};
-use headwater_node_policy::{Action, Decision, Memory, Operation, Ownership, RouteRequest};
+use headwater_node_policy::{Action, Decision, Operation, Ownership, RouteRequest};
 use headwater_node_protocol::headers::is_proxied;
 use http::Method;
 use std::sync::Arc;
@@ -51,8 +51,9 @@ impl PolicyInput<'_> {
         ownership: Ownership,
     ) -> Result<Route, Problem> {
         let policies = &self.shared.policies;
+        let source = InView { request: self, view };
         let route = validate::route(self.shared.node, ownership, |memory, here| {
-            let request = RouteRequest { here, operation, ownership, memory, request: Some(self) };
+            let request = RouteRequest { here, operation, ownership, memory, request: Some(&source) };
             policies.route(request, |node| view.session_of(node).is_some())
         });
 
@@ -60,19 +61,19 @@ impl PolicyInput<'_> {
             count(&self.shared.counters.overruled);
         }
         if let Action::Reject(status, reason) = &route.action {
-            policies.routed(operation, ownership, &route.action, Some(self));
+            policies.routed(operation, ownership, &route.action, Some(&source));
             return Err(Problem::rejected(*status, reason));
         }
 
-        policies.shadow_request(operation, ownership, &route.action, Some(self));
-        if route.used_request && self.passes_for_its_proxy(operation, ownership) {
+        policies.shadow_request(operation, ownership, &route.action, Some(&source));
+        if route.used_request && self.passes_for_its_proxy(view, operation, ownership) {
             return Err(Problem::rejected(403, HIDDEN_CLIENT));
         }
         Ok(route)
     }
 
     /// Whether the policy may have admitted the request only for an address that is not the client's.
-    fn passes_for_its_proxy(&self, operation: Operation, ownership: Ownership) -> bool {
+    fn passes_for_its_proxy(&self, view: &View, operation: Operation, ownership: Ownership) -> bool {
         let Some(connection) = self.connection.filter(|_| self.sender == Sender::Client) else {
             return false;
         };
@@ -84,7 +85,8 @@ impl PolicyInput<'_> {
         let trusted = &self.shared.settings.trusted_proxies;
         let clients = client_address::alternatives(connection.remote, headers, trusted);
         let here = self.shared.node;
-        let request = RouteRequest { here, operation, ownership, memory: Memory::Kept, request: Some(self) };
+        let source = InView { request: self, view };
+        let request = RouteRequest::new(here, operation, ownership, Some(&source));
         self.shared.policies.rejects_any_client(request, clients)
     }
 

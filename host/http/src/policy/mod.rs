@@ -8,6 +8,7 @@ use crate::capacity::overload::ClientConnection;
 use crate::request::Sender;
 use crate::shared::Shared;
 use headwater_node_auth::signature;
+use headwater_node_metadata::{StreamLabels, View};
 use headwater_node_policy::{RequestSource, normalize_host};
 use http::{header, request};
 use std::borrow::Cow;
@@ -53,6 +54,34 @@ impl RequestSource for PolicyInput<'_> {
             all.to_mut().extend([", ", &*next]);
             all
         })
+    }
+}
+
+/// A request with the labels that its stream has in one view.
+struct InView<'a> {
+    request: &'a PolicyInput<'a>,
+    view: &'a View,
+}
+
+impl RequestSource for InView<'_> {
+    fn path(&self) -> &str {
+        self.request.path
+    }
+
+    fn host(&self) -> Cow<'_, str> {
+        self.request.host()
+    }
+
+    fn client(&self) -> Option<IpAddr> {
+        self.request.client()
+    }
+
+    fn header(&self, name: &str) -> Option<Cow<'_, str>> {
+        self.request.header(name)
+    }
+
+    fn labels(&self) -> StreamLabels {
+        self.view.stream_labels(self.request.path)
     }
 }
 

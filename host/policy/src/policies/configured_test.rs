@@ -25,6 +25,7 @@ fn decide(placement: &dyn Placement, config: &str, name: &str) -> Verdict {
             content_type: "text/plain".into(),
             proposer: NodeId(1),
             proposer_labels: [].into(),
+            labels: Default::default(),
         },
         candidates: &[1, 2].map(candidate),
         previous: Some(NodeId(3)),

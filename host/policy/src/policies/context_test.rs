@@ -22,6 +22,7 @@ fn decide(config: &str, trigger: Trigger) -> (Option<u64>, String) {
         content_type: "text/plain".into(),
         proposer: NodeId(1),
         proposer_labels: [].into(),
+        labels: Default::default(),
     };
     let rates = Rates { appends: 0.5, ..Rates::default() };
     let traffic = Some(Traffic { total: rates, via: vec![(NodeId(3), rates)] });

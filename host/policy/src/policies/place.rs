@@ -171,6 +171,7 @@ impl Policies {
                 content_type: "text/plain".into(),
                 proposer,
                 proposer_labels: [].into(),
+                labels: Default::default(),
             };
             let candidates =
                 &[Candidate { id: proposer, slots: 1, assigned: 0, labels: [].into(), load: None }];

@@ -56,13 +56,11 @@ impl Policies {
             pool.route_timed(&*self.options.clock, &self.counters, input, !fails_closed)
         };
 
-        // Interface 0.2.0 lets a policy keep state between calls. The built-in one keeps none.
-        let is_pure = active.settings.can_refuse || digest.is_default_policy();
         let replay_or_call = || {
             let now = self.options.clock.monotonic();
             pool.recent_faults.replay(input, pool.program(), now).map_or_else(call, Err)
         };
-        let use_cache = is_pure && input.memory == Memory::Kept;
+        let use_cache = active.settings.routes_purely(digest) && input.memory == Memory::Kept;
         let result = if use_cache { pool.cached(input, replay_or_call) } else { call() };
 
         let (action, fallback) = match result.and_then(|it| Ok(validate_action(it, input.here, is_node)?)) {
@@ -142,7 +140,7 @@ impl Policies {
     /// False while the policy of `state` could reject requests but is not loaded on this node.
     pub fn can_route(&self, state: &State) -> bool {
         let settings = state.policy_settings();
-        !settings.can_refuse
+        !settings.may_reject_requests()
             || self.routes_with(state)
             || (settings.on_failure == OnFailure::Fallback && self.cannot_route(state))
     }

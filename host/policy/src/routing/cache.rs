@@ -20,8 +20,13 @@ pub(super) struct Key {
 impl Key {
     pub(super) const EMPTY: Key = Key { bytes: [0; MAX_KEY], len: 0 };
 
-    /// Encodes `input` with the named headers. Returns `None` if it is too long.
-    pub(super) fn encode(&mut self, input: RouteRequest<'_>, headers: &[String]) -> Option<&[u8]> {
+    /// Encodes `input` with the named headers and stream labels. Returns `None` if it is too long.
+    pub(super) fn encode(
+        &mut self,
+        input: RouteRequest<'_>,
+        headers: &[String],
+        label_keys: &[String],
+    ) -> Option<&[u8]> {
         let (state, first, second) = match input.ownership {
             Ownership::Unregistered => (0, 0, 0),
             Ownership::Unplaced => (1, 0, 0),
@@ -45,6 +50,13 @@ impl Key {
             }
             for name in headers {
                 self.field(request.header(name).as_deref().map(str::as_bytes))?;
+            }
+            // The values are in the key, so a change of labels needs no flush.
+            if !label_keys.is_empty() {
+                let labels = request.labels();
+                for key in label_keys {
+                    self.field(labels.get(key).map(str::as_bytes))?;
+                }
             }
         }
         Some(&self.bytes[..self.len])
@@ -115,7 +127,8 @@ mod tests {
 
     fn key(input: RouteRequest<'_>) -> Option<Vec<u8>> {
         let mut key = Key::EMPTY;
-        key.encode(input, &["a".to_owned(), "b".to_owned()]).map(<[u8]>::to_vec)
+        let names = ["a".to_owned(), "b".to_owned()];
+        key.encode(input, &names, &names).map(<[u8]>::to_vec)
     }
 
     #[test]
@@ -132,6 +145,8 @@ mod tests {
             "headers.b = 'x'",
         ]
         .map(|text| toml::from_str::<RequestData>(text).unwrap());
+        let labelled = [("a", "x"), ("a", "y"), ("b", "x")]
+            .map(|label| RequestData { labels: [label].into_iter().collect(), ..RequestData::default() });
         let mut inputs = vec![
             INPUT,
             RouteRequest { here: NodeId(2), ..INPUT },
@@ -148,9 +163,15 @@ mod tests {
             ];
             inputs.extend(states.map(|ownership| RouteRequest { ownership, ..INPUT }));
         }
-        inputs.extend(requests.iter().map(|request| RouteRequest { request: Some(request), ..INPUT }));
+        inputs.extend(
+            requests.iter().chain(&labelled).map(|request| RouteRequest { request: Some(request), ..INPUT }),
+        );
         let keys: BTreeSet<_> = inputs.iter().map(|input| key(*input).unwrap()).collect();
         assert_eq!(keys.len(), inputs.len());
+
+        let unread = RequestData { labels: [("c", "x")].into_iter().collect(), ..RequestData::default() };
+        let key_of = |request: &RequestData| key(RouteRequest { request: Some(request), ..INPUT });
+        assert_eq!(key_of(&unread), key_of(&RequestData::default()));
 
         let long = RequestData { path: "x".repeat(MAX_KEY), ..RequestData::default() };
         assert_eq!(key(RouteRequest { request: Some(&long), ..INPUT }), None);

@@ -4,6 +4,7 @@ use super::request::Masked;
 use super::{Action, Decision, Operation, Ownership, RequestData, RequestSource, RouteRequest};
 use crate::bindings::v3::routing as wit;
 use crate::engine::Guest;
+use crate::labels;
 use crate::program::{Instance, Program};
 use headwater_node_metadata::NodeId;
 use std::net::IpAddr;
@@ -28,7 +29,12 @@ pub(crate) fn call(
         }
         Instance::V3(policy) => {
             let routing = policy.headwater_policy_routing();
-            let decision = if program.needs_request() {
+            let keys = &program.label_keys().route;
+            if !keys.is_empty() {
+                labels::set(program, store, keys, &request.map(RequestSource::labels).unwrap_or_default())?;
+            }
+
+            let decision = if program.calls_route_request() {
                 let request = lower(request.unwrap_or(&RequestData::default()), program);
                 routing.call_route_request(store, here, operation.into(), ownership.into(), &request)?
             } else {

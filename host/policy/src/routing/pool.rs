@@ -11,6 +11,7 @@ use super::{Action, Memory, RouteRequest, call};
 use crate::counters::{Cause, Counters};
 use crate::engine::{Guest, Limits};
 use crate::fault::{Fault, check_return};
+use crate::labels;
 use crate::program::{Instance, Program};
 use crate::time_budget::{TimeBudget, Timing};
 use crossbeam_queue::ArrayQueue;
@@ -75,8 +76,11 @@ impl Pool {
     ) -> Result<Action, Fault> {
         let mut key = Key::EMPTY;
         let faults = self.faults.load(Relaxed);
-        let key = key.encode(input, self.program.headers()).filter(|_| faults < SUSPEND_AFTER_FAULTS);
-        let Some(key) = key else { return call() };
+        if faults >= SUSPEND_AFTER_FAULTS {
+            return call();
+        }
+        let label_keys = &self.program.label_keys().route;
+        let Some(key) = key.encode(input, self.program.headers(), label_keys) else { return call() };
         let cache = self.cache.get_or_init(Cache::new);
         let Some(action) = cache.get(key) else { return call().inspect(|action| cache.insert(key, action)) };
         // A hit counts as a success, or a few bad inputs among cached ones would cause a suspension.
@@ -164,7 +168,8 @@ impl Pool {
         let request = input.request.filter(|_| self.program.needs_request());
         let bytes =
             request.map_or(0, |request| request.path().len() + header_bytes(request, self.program.headers()));
-        let fuel = self.limits.route_fuel + FUEL_PER_REQUEST_BYTE * bytes as u64;
+        let for_labels = labels::fuel(&self.program.label_keys().route);
+        let fuel = self.limits.route_fuel + for_labels + FUEL_PER_REQUEST_BYTE * bytes as u64;
         Guest::refuel(&mut warm.store, self.program.linked().allowance("route", fuel));
         let action = call(&mut warm.store, &warm.instance, &self.program, input)?;
         check_return(&mut warm.store)?;

@@ -35,6 +35,16 @@ impl RouteReplay {
         self.reads_requests() && self.pool.program().fields().client
     }
 
+    /// Whether the policy is given labels of the stream.
+    pub fn reads_labels(&self) -> bool {
+        !self.label_keys().is_empty()
+    }
+
+    /// The stream labels that the policy reads in routing.
+    pub fn label_keys(&self) -> &[String] {
+        &self.pool.program().label_keys().route
+    }
+
     /// The headers that the policy reads.
     pub fn headers(&self) -> &[String] {
         self.pool.program().headers()

@@ -2,8 +2,9 @@
 
 use super::{Memory, Operation, Ownership};
 use crate::config::RequestFields;
+use crate::labels;
 use crate::program::Program;
-use headwater_node_metadata::{NodeId, canonical_name};
+use headwater_node_metadata::{NodeId, StreamLabels, canonical_name};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -54,6 +55,10 @@ pub trait RequestSource {
     fn client(&self) -> Option<IpAddr>;
     /// The value of a header. The name is in lower case.
     fn header(&self, name: &str) -> Option<Cow<'_, str>>;
+    /// The labels of the stream. They must not change between calls.
+    fn labels(&self) -> StreamLabels {
+        StreamLabels::default()
+    }
 }
 
 /// A request whose unread fields are empty, so that they do not cause cache misses.
@@ -75,6 +80,10 @@ impl RequestSource for Masked<'_> {
     fn header(&self, name: &str) -> Option<Cow<'_, str>> {
         self.0.header(name)
     }
+
+    fn labels(&self) -> StreamLabels {
+        self.0.labels()
+    }
 }
 
 /// An owned copy of what a policy sees of a request.
@@ -89,12 +98,20 @@ pub(crate) struct RequestData {
     pub client: Option<IpAddr>,
     /// Header values by name.
     pub headers: BTreeMap<String, String>,
+    /// The stream's labels. Not sent between nodes, because each can look them up.
+    #[serde(skip)]
+    pub labels: StreamLabels,
 }
 
 impl RequestData {
     /// Copies the parts of a request that `program` sees.
     pub(crate) fn capture(source: &dyn RequestSource, program: &Program) -> RequestData {
-        RequestData::copy(&Masked(source, program.fields()), program.headers())
+        let mut data = RequestData::copy(&Masked(source, program.fields()), program.headers());
+        let keys = &program.label_keys().route;
+        if !keys.is_empty() {
+            data.labels = labels::select(&source.labels(), keys).collect();
+        }
+        data
     }
 
     /// Spells a handwritten request as a node would present it.
@@ -124,6 +141,7 @@ impl RequestData {
             host: source.host().into_owned(),
             client: source.client(),
             headers: headers.iter().filter_map(header).collect(),
+            labels: StreamLabels::default(),
         }
     }
 }
@@ -133,6 +151,9 @@ impl fmt::Display for RequestData {
         write!(f, "path {:?}, host {:?}", self.path, self.host)?;
         if let Some(client) = self.client {
             write!(f, ", client {client}")?;
+        }
+        if !self.labels.is_empty() {
+            write!(f, ", stream labels {}", self.labels)?;
         }
         self.headers.iter().try_for_each(|(name, value)| write!(f, ", {name} {value:?}"))
     }
@@ -153,6 +174,10 @@ impl RequestSource for RequestData {
 
     fn header(&self, name: &str) -> Option<Cow<'_, str>> {
         self.headers.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.into())
+    }
+
+    fn labels(&self) -> StreamLabels {
+        self.labels.clone()
     }
 }
 
@@ -207,8 +232,8 @@ mod tests {
             let mut request = RequestData {
                 path: path.to_owned(),
                 host: "API.example.:8443".to_owned(),
-                client: None,
                 headers,
+                ..RequestData::default()
             };
             request.normalize();
             assert_eq!(

@@ -2,7 +2,7 @@
 
 use super::request::header_bytes;
 use super::{Operation, Ownership, RequestData, RequestSource};
-use headwater_node_metadata::NodeId;
+use headwater_node_metadata::{NodeId, StreamLabels};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -97,6 +97,18 @@ impl SampledRequest {
     /// The value of a header that was recorded.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.data.headers.get(name).map(String::as_str)
+    }
+
+    /// The labels of its stream. A recorded request has none until [`SampledRequest::with_labels`] adds them.
+    pub fn labels(&self) -> &StreamLabels {
+        &self.data.labels
+    }
+
+    /// A copy whose stream has these labels.
+    pub fn with_labels(&self, labels: StreamLabels) -> SampledRequest {
+        let mut copy = self.clone();
+        copy.data.labels = labels;
+        copy
     }
 
     /// A copy for this host.

@@ -110,6 +110,7 @@ fn case(request: &PlaceRequest<'_>, name: &str) -> Vec<String> {
         format!("content-type = {}", quote(&subject.content_type)),
         format!("proposer = {}", subject.proposer),
     ];
+    lines.extend(table("stream-labels", &subject.labels.to_map()));
     lines.extend(request.previous.map(|node| format!("previous = {node}")));
     let trigger = TRIGGERS.iter().find(|(_, trigger)| *trigger == request.trigger);
     lines.extend(trigger.map(|(name, _)| format!("trigger = \"{name}\"")));
@@ -173,6 +174,7 @@ pub(crate) fn export_route(
     ]);
     lines.extend(request.client.map(|client| format!("request.client = \"{client}\"")));
     lines.extend(table("request.headers", &request.headers));
+    lines.extend(table("stream-labels", &request.labels.to_map()));
     finish(&lines, ANY)
 }
 

@@ -4,6 +4,7 @@ use super::inputs::{CauseSpec, GroupSpec, NodeKey, RatesByNode};
 use super::{Expected, OperationSpec, OwnershipSpec, ScenarioError, syntax};
 use crate::routing::RequestData;
 use crate::trial::Node;
+use headwater_node_metadata::check_label;
 use headwater_node_metadata::decision::{Config, Trigger};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,6 +48,9 @@ pub(super) struct PlaceCase {
     pub stream: String,
     /// The id of one specific stream, whose name is then not a template.
     pub id: Option<u64>,
+    /// The labels of each stream.
+    #[serde(default)]
+    pub stream_labels: BTreeMap<String, String>,
     #[serde(default = "json")]
     pub content_type: String,
     /// Defaults to the first node.
@@ -81,7 +85,7 @@ pub(super) struct PlaceCase {
 
 /// A routing test case.
 #[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct RouteCase {
     pub name: String,
     pub here: u64,
@@ -89,6 +93,8 @@ pub(super) struct RouteCase {
     pub ownership: OwnershipSpec,
     #[serde(default)]
     pub request: RequestData,
+    #[serde(default)]
+    pub stream_labels: BTreeMap<String, String>,
     pub expect: ActionSpec,
     /// Text that the reason of a rejection must contain.
     pub reason: Option<String>,
@@ -112,7 +118,10 @@ impl Suite {
     pub fn parse(text: &str) -> Result<Suite, ScenarioError> {
         let mut suite: Suite = syntax::parse(text).map_err(ScenarioError::Form)?;
         suite.validate()?;
-        suite.route.iter_mut().for_each(|case| case.request.normalize());
+        for case in &mut suite.route {
+            case.request.normalize();
+            case.request.labels = case.stream_labels.iter().collect();
+        }
         Ok(suite)
     }
 
@@ -155,6 +164,7 @@ impl PlaceCase {
         }
         self.expect.validate(&ids, self.count)?;
         self.validate_inputs(&ids)?;
+        check_stream_labels(&self.stream_labels)?;
         if self.tenants.is_some_and(|tenants| tenants == 0 || !self.stream.contains("{tenant}")) {
             return Err("`tenants` must be at least 1, and needs {tenant} in `stream`".to_owned());
         }
@@ -178,6 +188,7 @@ impl PlaceCase {
 
 impl RouteCase {
     fn validate(&self) -> Result<(), String> {
+        check_stream_labels(&self.stream_labels)?;
         match self.expect {
             ActionSpec::Reject(403 | 429 | 503) => Ok(()),
             ActionSpec::Reject(_) => Err("`reject` must be 403, 429 or 503".to_owned()),
@@ -185,6 +196,11 @@ impl RouteCase {
             _ => Ok(()),
         }
     }
+}
+
+fn check_stream_labels(labels: &BTreeMap<String, String>) -> Result<(), String> {
+    let checked = labels.iter().try_for_each(|(key, value)| check_label(key, value));
+    checked.map_err(|error| format!("`stream-labels`: {error}"))
 }
 
 fn json() -> String {

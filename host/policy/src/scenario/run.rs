@@ -6,7 +6,7 @@ use crate::counters::Cause;
 use crate::routing::{Action, Decision, Operation, RequestData};
 use crate::trial::{Decided, Groups, Node, ResourceError, Situation, Trial};
 use headwater_node_metadata::decision::{Rates, Trigger};
-use headwater_node_metadata::{NodeId, StreamId, Subject, canonical_name};
+use headwater_node_metadata::{NodeId, StreamId, StreamLabels, Subject, canonical_name};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -91,6 +91,7 @@ pub(super) fn place_streams(
         content_type: case.content_type.as_str().into(),
         proposer: NodeId(proposer),
         proposer_labels: proposer_labels.unwrap_or_default(),
+        labels: case.stream_labels.iter().collect(),
     };
 
     let mut groups = Groups::default();
@@ -231,10 +232,11 @@ fn route(policy: &Trial, case: &RouteCase, nodes: &[Node]) -> Outcome {
     let mut lines = vec![Line::new(passed, describe_action(&case.expect), found)];
     lines.extend(reason.and_then(|reason| compare_reason(case.reason.as_deref(), reason)));
     let asked = format!(
-        "{:?} at node {} of a stream that is {}{}",
+        "{:?} at node {} of a stream that is {}{}{}",
         case.operation,
         case.here,
         describe_ownership(case),
+        describe_stream_labels(&case.stream_labels),
         describe_request(&case.request)
     );
     Outcome { name: case.name.clone(), asked, lines }
@@ -268,6 +270,10 @@ fn describe_request(request: &RequestData) -> String {
     fields.chain(headers).map(|(name, value)| format!(", {name} {value:?}")).collect()
 }
 
+fn describe_stream_labels(labels: &BTreeMap<String, String>) -> String {
+    if labels.is_empty() { String::new() } else { format!(", labelled {}", StreamLabels::from_iter(labels)) }
+}
+
 fn describe_ownership(case: &RouteCase) -> String {
     use super::OwnershipSpec::{Closed, Opened, Placed, Transferring, Unplaced, Unregistered};
     match case.ownership {
@@ -284,6 +290,7 @@ fn streams(case: &PlaceCase) -> String {
     let mut from = case.proposer.map(|node| format!(", asked for at node {node}")).unwrap_or_default();
     from.extend(case.trigger.as_ref().map(|trigger| format!(", trigger {trigger}")));
     from.extend(case.previous.map(|node| format!(", previous owner {node}")));
+    from += &describe_stream_labels(&case.stream_labels);
     from += &case.describe_inputs();
     match case.count {
         1 => format!("{}{from}", case.stream),

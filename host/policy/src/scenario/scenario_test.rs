@@ -229,6 +229,7 @@ fn exported_calls_parse_to_the_same_input() {
             content_type: text.into(),
             proposer: NodeId(2),
             proposer_labels: labels.clone(),
+            labels: [("plan", "a \"pro\"")].into_iter().collect(),
         };
         let candidate = Candidate {
             id: NodeId(1),
@@ -254,9 +255,15 @@ fn exported_calls_parse_to_the_same_input() {
         assert_eq!([suite.config().text(), &case.stream, &case.content_type], [text; 3]);
         assert_eq!([case.id, case.proposer, case.previous], [7, 2, 3].map(Some));
         assert_eq!(case.trigger(), Some(Trigger::Drain));
+        assert_eq!(case.stream_labels, subject.labels.to_map());
 
-        let mut request =
-            RequestData { path: text.into(), host: text.into(), client: "::1".parse().ok(), headers: labels };
+        let mut request = RequestData {
+            path: text.into(),
+            host: text.into(),
+            client: "::1".parse().ok(),
+            headers: labels,
+            labels: [("plan", "a \"pro\"")].into_iter().collect(),
+        };
         request.normalize();
         let ownership = OwnershipSpec::Transferring(1, 2);
         let exported = export_route(text, NodeId(3), Operation::Tail, ownership.into(), request.clone());
@@ -306,6 +313,7 @@ fn an_exported_context_parses_to_the_same_input() {
             content_type: "a/b".into(),
             proposer,
             proposer_labels,
+            labels: Default::default(),
         },
         candidates: &builtin().candidates(&[Node::new(1, 1)]),
         previous: None,

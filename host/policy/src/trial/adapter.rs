@@ -2,7 +2,7 @@
 
 use super::Trial;
 use crate::engine::Limits;
-use crate::placement;
+use crate::placement::{self, PlaceInput};
 use headwater_node_metadata::decision::{Config, GroupRequest, Inputs, PlaceRequest, Trigger, Verdict};
 use headwater_node_metadata::{Digest, Placement, PlacementObserver};
 use std::sync::Arc;
@@ -19,7 +19,9 @@ impl TrialPlacement<'_> {
 
 impl Placement for TrialPlacement<'_> {
     fn decide(&self, request: &PlaceRequest<'_>) -> Verdict {
-        let result = placement::place(&self.0.placement, Limits::STANDARD, request.into());
+        let subject = self.0.labelled(request.subject);
+        let input = PlaceInput { subject: &subject, ..request.into() };
+        let result = placement::place(&self.0.placement, Limits::STANDARD, input);
         let verdict =
             result.as_ref().map_or_else(|fault| Verdict::Fault(fault.message.clone()), |it| it.verdict());
         // Refusing one node in a check is no problem for the stream.

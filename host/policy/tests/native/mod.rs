@@ -69,6 +69,7 @@ pub fn case(numbers: &mut Numbers) -> (Subject, Vec<Candidate>) {
         content_type: "text/plain".into(),
         proposer: NodeId(numbers.count()),
         proposer_labels: labels(numbers),
+        labels: Default::default(),
     };
     (subject, candidates)
 }
