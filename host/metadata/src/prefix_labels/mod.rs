@@ -97,11 +97,6 @@ impl State {
         [first, second].into_iter().chain(covering).flat_map(StreamLabels::iter).collect()
     }
 
-    /// One label of a canonical name. Never allocates.
-    pub fn stream_label(&self, name: &str, key: &str) -> Option<&str> {
-        self.labels.covering(name).filter_map(|labelled| labelled.labels.get(key)).last()
-    }
-
     /// The labels of a stored stream, whose name may predate the canonical form.
     pub fn labels_of(&self, stream: &Stream) -> StreamLabels {
         if self.labels.table.map().is_empty() {
