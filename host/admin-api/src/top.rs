@@ -82,6 +82,14 @@ pub struct TrafficRates {
     pub bytes: f64,
     /// Long-polls and SSE responses in progress.
     pub readers: f64,
+    /// Catch-up reads, long-polls with data and SSE responses begun per second.
+    #[serde(default)]
+    #[schema(required)]
+    pub reads: f64,
+    /// Bytes sent to readers per second.
+    #[serde(default)]
+    #[schema(required)]
+    pub read_bytes: f64,
 }
 
 /// The traffic of several streams.

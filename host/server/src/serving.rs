@@ -8,6 +8,7 @@ use super::session::register;
 use super::{Components, NodeError, Phase, archive, labels, policy_sync, raise, store_check, wal_store};
 use crate::audit::Audit;
 use crate::initial_policy::InitialPolicy;
+use crate::metering::Metering;
 use crate::raise::Waited;
 use crate::retries::Retries;
 use crate::start::policy::UnloadedPolicy;
@@ -131,6 +132,7 @@ impl headwater_node_stream::Lease for SessionLease {
 pub(crate) async fn serve(
     parts: &Arc<Components>,
     started: &Started,
+    metering: &Metering,
     client: Arc<dyn Listener>,
     mut epoch: Epoch,
     mut initial_policy: InitialPolicy,
@@ -197,7 +199,7 @@ pub(crate) async fn serve(
                 drain(parts, &streams, session, until).await;
             }
             tasks.shutdown().await;
-            shut_down(parts, &streams, session, &mut front, until).await;
+            shut_down(parts, metering, &streams, session, &mut front, until).await;
             archive::flush(parts).await;
             return Ok(Exit::Done);
         };
@@ -206,7 +208,7 @@ pub(crate) async fn serve(
         if let End::Loss(error) = &end {
             tracing::error!(%error, "a store has lost data; committing the open streams and exiting");
             let until = parts.env.clock.monotonic() + RESCUE_TIMEOUT;
-            shut_down(parts, &streams, session, &mut front, Some(until)).await;
+            shut_down(parts, metering, &streams, session, &mut front, Some(until)).await;
             archive::flush(parts).await;
         }
         parts.phase.send_replace(Phase::Registering);
@@ -279,6 +281,7 @@ async fn start_serving(
         stores: parts.stores.clone(),
         deleter: parts.deleter.clone(),
         cache: cache.clone(),
+        ledger: parts.frontend.ledger().clone(),
         session,
         nonce: parts.nonce,
         env: parts.env.clone(),
@@ -586,6 +589,7 @@ async fn drain(parts: &Components, streams: &Streams, session: Session, until: D
 /// deadline, the streams stay assigned and the next session recovers them from the WAL.
 async fn shut_down(
     parts: &Components,
+    metering: &Metering,
     streams: &Streams,
     session: Session,
     front: &mut JoinSet<()>,
@@ -599,6 +603,7 @@ async fn shut_down(
         tracing::info!(%session, open = streams.open_count(), "shutting down: keeping streams for the next start");
         parts.env.timeout(SHUTDOWN_TIMEOUT, finished).await;
         streams.shutdown(Duration::ZERO).await;
+        parts.env.timeout(SHUTDOWN_TIMEOUT, metering.report()).await;
         return;
     };
 
@@ -615,6 +620,7 @@ async fn shut_down(
         return;
     }
 
+    parts.env.timeout(SHUTDOWN_TIMEOUT, metering.report()).await;
     let retire = parts.metadata.propose(Command::Evict { session, silent: false });
     if !matches!(parts.env.timeout(SHUTDOWN_TIMEOUT, retire).await, Some(Ok(_))) {
         tracing::debug!("failed to retire the session");

@@ -53,6 +53,7 @@ impl Streams {
         if inner.settings.traffic_stats {
             let interval = Interval::new(elapsed);
             inner.registry.traffic.sample(interval);
+            inner.reads.sample(interval);
             inner.registry.for_each(|stream| {
                 let counts = stream.usage.meter.lock().sample(stream.usage.totals(), interval);
                 let load =

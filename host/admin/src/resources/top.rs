@@ -7,9 +7,9 @@ use headwater_node_admin_api::top::{
     Arrivals, DEFAULT_LIMIT, Top, TopNode, TopPrefix, TopQuery, TopStream, TrafficRates, TrafficSum,
 };
 use headwater_node_metadata::decision::{Rates, Traffic};
-use headwater_node_metadata::{NodeId, View, canonical_prefix};
-use headwater_node_peer::{ClusterTraffic, forwarded_appends, owner_of};
-use headwater_node_stream::TRAFFIC_WINDOW;
+use headwater_node_metadata::{NodeId, StreamId, View, canonical_prefix};
+use headwater_node_peer::{ClusterTraffic, PerNode, forwarded_appends, owner_of};
+use headwater_node_stream::{ReadFlow, TRAFFIC_WINDOW};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Prefixes have at most this many segments below the one in the query.
@@ -28,10 +28,45 @@ const MIN_VIA_SHARE: f64 = 0.005;
     responses((status = 200, body = Top, description = "The traffic that the nodes report."), BadRequest),
 )]
 pub(crate) async fn get(LocalNode(state): LocalNode, Query(query): Query<TopQuery>) -> Json<Top> {
-    let traffic = state.peers.traffic().await;
+    let (traffic, reads) = tokio::join!(state.peers.traffic(), state.peers.read_flows());
     let view = state.metadata.view();
     let time = state.env.now_ms();
-    Json(state.env.blocking(move || rank(&view, &traffic, &query, time)).await)
+    Json(state.env.blocking(move || rank(&view, &traffic, reads, &query, time)).await)
+}
+
+/// What policies see as traffic, and the reads, which they do not see.
+#[derive(Clone, Copy, Default)]
+struct Load {
+    rates: Rates,
+    reads: f64,
+    read_bytes: f64,
+}
+
+impl Load {
+    fn plus(self, other: Load) -> Load {
+        Load {
+            rates: self.rates + other.rates,
+            reads: self.reads + other.reads,
+            read_bytes: self.read_bytes + other.read_bytes,
+        }
+    }
+
+    /// Weighs reads like appends.
+    fn cost(&self) -> f64 {
+        self.rates.cost() + Rates { appends: self.reads, bytes: self.read_bytes, readers: 0.0 }.cost()
+    }
+}
+
+impl From<Rates> for Load {
+    fn from(rates: Rates) -> Load {
+        Load { rates, ..Load::default() }
+    }
+}
+
+impl From<ReadFlow> for Load {
+    fn from(flow: ReadFlow) -> Load {
+        Load { reads: flow.reads.into(), read_bytes: flow.bytes.into(), ..Load::default() }
+    }
 }
 
 /// A stream with traffic.
@@ -39,12 +74,20 @@ struct Active<'a> {
     name: &'a str,
     owner: Option<NodeId>,
     traffic: &'a Traffic,
+    /// By the node that responded to the clients.
+    reads: &'a [(NodeId, ReadFlow)],
+}
+
+impl Active<'_> {
+    fn load(&self) -> Load {
+        self.reads.iter().fold(self.traffic.total.into(), |sum: Load, (_, flow)| sum.plus((*flow).into()))
+    }
 }
 
 #[derive(Clone, Copy, Default)]
 struct Sum {
     streams: u64,
-    rates: Rates,
+    load: Load,
     forwarded: f64,
 }
 
@@ -52,7 +95,7 @@ impl Sum {
     fn with(self, stream: &Active<'_>) -> Sum {
         Sum {
             streams: self.streams + 1,
-            rates: self.rates + stream.traffic.total,
+            load: self.load.plus(stream.load()),
             forwarded: self.forwarded + forwarded_appends(stream.traffic, stream.owner),
         }
     }
@@ -62,18 +105,45 @@ impl Sum {
     }
 
     fn describe(self) -> TrafficSum {
-        let forwarded = (self.rates.appends > 0.0).then(|| round(self.forwarded / self.rates.appends));
-        TrafficSum { streams: self.streams, rates: describe(self.rates), forwarded }
+        let appends = self.load.rates.appends;
+        let forwarded = (appends > 0.0).then(|| round(self.forwarded / appends));
+        TrafficSum { streams: self.streams, rates: describe(self.load), forwarded }
     }
 }
 
-fn rank(view: &View, traffic: &ClusterTraffic, query: &TopQuery, time: u64) -> Top {
+/// A node of an earlier release reports no reads.
+fn by_stream(reports: PerNode<Vec<(StreamId, ReadFlow)>>) -> BTreeMap<StreamId, Vec<(NodeId, ReadFlow)>> {
+    let mut streams = BTreeMap::<_, Vec<_>>::new();
+    for (node, flows) in reports {
+        for (stream, flow) in flows.unwrap_or_default() {
+            streams.entry(stream).or_default().push((node, flow));
+        }
+    }
+    streams
+}
+
+fn rank(
+    view: &View,
+    traffic: &ClusterTraffic,
+    reads: PerNode<Vec<(StreamId, ReadFlow)>>,
+    query: &TopQuery,
+    time: u64,
+) -> Top {
     let prefix = query.prefix.as_deref().unwrap_or_default();
     let limit = query.limit.unwrap_or(DEFAULT_LIMIT);
     let prefix = canonical_prefix(prefix);
-    let streams = traffic.streams.iter().filter_map(|(id, traffic)| {
-        let stream = view.stream(*id).filter(|stream| stream.name.starts_with(&prefix))?;
-        Some(Active { name: &stream.name, owner: owner_of(view, stream), traffic })
+
+    let reads = by_stream(reads);
+    let only_read = reads.keys().filter(|id| !traffic.streams.contains_key(id));
+    let no_traffic = Traffic::default();
+    let streams = traffic.streams.keys().chain(only_read).filter_map(|id| {
+        let stream = view.stream(*id).filter(|stream| !stream.deleted && stream.name.starts_with(&prefix))?;
+        Some(Active {
+            name: &stream.name,
+            owner: owner_of(view, stream),
+            traffic: traffic.streams.get(id).unwrap_or(&no_traffic),
+            reads: reads.get(id).map(Vec::as_slice).unwrap_or_default(),
+        })
     });
     let mut streams: Vec<_> = streams.collect();
     streams.sort_unstable_by_key(|stream| stream.name);
@@ -92,7 +162,7 @@ fn rank(view: &View, traffic: &ClusterTraffic, query: &TopQuery, time: u64) -> T
     });
     let prefixes = busiest_prefixes(&streams, prefix.len().max(1), limit);
     let total = Sum::of(&streams).describe();
-    streams.sort_by(|a, b| b.traffic.total.cost().total_cmp(&a.traffic.total.cost()));
+    streams.sort_by(|a, b| b.load().cost().total_cmp(&a.load().cost()));
     Top {
         time,
         window_seconds: TRAFFIC_WINDOW.as_secs(),
@@ -110,7 +180,7 @@ fn busiest_prefixes(streams: &[Active<'_>], common: usize, limit: usize) -> Vec<
     find_prefixes(streams, common, MAX_DEPTH, &mut found);
     let mut found: Vec<_> =
         found.into_iter().map(|(prefix, streams)| (prefix, streams, Sum::of(streams))).collect();
-    found.sort_by(|a, b| b.2.rates.cost().total_cmp(&a.2.rates.cost()));
+    found.sort_by(|a, b| b.2.load.cost().total_cmp(&a.2.load.cost()));
     let busiest = found.into_iter().take(limit).map(|(prefix, streams, sum)| {
         let owners: BTreeSet<_> = streams.iter().filter_map(|stream| Some(stream.owner?.0)).collect();
         TopPrefix { prefix: prefix.to_owned(), owners: owners.into_iter().collect(), total: sum.describe() }
@@ -143,21 +213,31 @@ fn next_prefix(name: &str, start: usize) -> Option<&str> {
 
 fn describe_stream(stream: &Active<'_>) -> TopStream {
     let TrafficSum { rates, forwarded, .. } = Sum::default().with(stream).describe();
+
+    // Not a share of the reads too, which could hide the writers.
     let least = stream.traffic.total.cost() * MIN_VIA_SHARE;
-    let is_notable = |rates: &Rates| rates.cost() >= least || rates.readers >= 0.5;
-    let via = stream
-        .traffic
-        .via
-        .iter()
-        .filter(|(_, rates)| is_notable(rates))
-        .map(|(node, rates)| Arrivals { node: node.0, rates: describe(*rates) });
+    let notable =
+        stream.traffic.via.iter().filter(|(_, rates)| rates.cost() >= least || rates.readers >= 0.5);
+    let mut via = BTreeMap::from_iter(notable.map(|(node, rates)| (*node, Load::from(*rates))));
+    for (node, flow) in stream.reads {
+        let load = via.entry(*node).or_default();
+        *load = load.plus((*flow).into());
+    }
+    let via = via.into_iter().map(|(node, load)| Arrivals { node: node.0, rates: describe(load) });
+
     let name = stream.name.to_owned();
     let owner = stream.owner.map(|owner| owner.0);
     TopStream { name, owner, rates, forwarded, via: via.collect() }
 }
 
-fn describe(rates: Rates) -> TrafficRates {
-    TrafficRates { appends: round(rates.appends), bytes: round(rates.bytes), readers: round(rates.readers) }
+fn describe(Load { rates, reads, read_bytes }: Load) -> TrafficRates {
+    TrafficRates {
+        appends: round(rates.appends),
+        bytes: round(rates.bytes),
+        readers: round(rates.readers),
+        reads: round(reads),
+        read_bytes: round(read_bytes),
+    }
 }
 
 fn round(value: f64) -> f64 {
@@ -181,8 +261,8 @@ mod tests {
         let traffic = rates.map(|(name, appends)| {
             (name, Traffic { total: Rates { appends, ..Rates::default() }, via: Vec::new() })
         });
-        let streams =
-            Vec::from_iter(traffic.iter().map(|(name, traffic)| Active { name, owner: None, traffic }));
+        let streams = traffic.iter().map(|(name, traffic)| Active { name, owner: None, traffic, reads: &[] });
+        let streams = Vec::from_iter(streams);
         let ranked = |streams, common, limit| {
             let prefixes = busiest_prefixes(streams, common, limit).into_iter();
             Vec::from_iter(prefixes.map(|it| format!("{} {}", it.prefix, it.total.rates.appends)))

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 const DEFAULT_ROWS: usize = 10;
-const FIGURES: [&str; 4] = ["APPENDS/S", "BYTES/S", "READERS", "FORWARDED"];
+const FIGURES: [&str; 6] = ["APPENDS/S", "BYTES/S", "READS/S", "READ BYTES/S", "READERS", "FORWARDED"];
 
 /// Arguments of `headwater top`.
 #[derive(clap::Args, Clone, Debug)]
@@ -58,11 +58,13 @@ async fn fetch(client: &AdminClient, path: &str) -> anyhow::Result<String> {
 }
 
 fn render(top: &Top) -> String {
-    let [appends, bytes, readers, forwarded] = figures(top.total.rates, top.total.forwarded);
+    let [appends, bytes, reads, read_bytes, readers, forwarded] =
+        figures(top.total.rates, top.total.forwarded);
     let mut text = match top.total.streams {
-        0 => "No stream has recent appends or live readers.\n".to_owned(),
+        0 => "No stream has recent appends, reads or live readers.\n".to_owned(),
         count => format!(
-            "{} ({} s average): appends/s {appends}, {bytes}/s, readers {readers}, forwarded {forwarded}\n",
+            "{} ({} s average): appends/s {appends}, {bytes}/s, reads/s {reads}, {read_bytes}/s, \
+             readers {readers}, forwarded {forwarded}\n",
             plural(count, "active stream"),
             top.window_seconds,
         ),
@@ -98,10 +100,13 @@ fn render(top: &Top) -> String {
     text.trim_end().to_owned()
 }
 
-fn figures(rates: TrafficRates, forwarded: Option<f64>) -> [String; 4] {
+fn figures(rates: TrafficRates, forwarded: Option<f64>) -> [String; 6] {
+    let requests = |rate: f64| format!("{:.*}", if rate < 10.0 { 2 } else { 0 }, rate);
     [
-        format!("{:.*}", if rates.appends < 10.0 { 2 } else { 0 }, rates.appends),
+        requests(rates.appends),
         byte_size(rates.bytes.round() as u64),
+        requests(rates.reads),
+        byte_size(rates.read_bytes.round() as u64),
         format!("{:.0}", rates.readers),
         cell(forwarded.map(|share| format!("{:.0}%", share * 100.0))),
     ]
@@ -114,7 +119,7 @@ mod tests {
 
     #[test]
     fn names_cannot_control_the_terminal() {
-        let rates = json!({ "appends": 12.4, "bytes": 1536, "readers": 2 });
+        let rates = json!({ "appends": 12.4, "bytes": 1536, "readers": 2, "reads": 0.5, "read_bytes": 2048 });
         let total = json!({ "streams": 1, "rates": rates, "forwarded": 0.25 });
         let top = json!({
             "time": 0, "window_seconds": 10, "total": total, "nodes": [], "missing_nodes": [3],
@@ -122,14 +127,14 @@ mod tests {
             "streams": [{ "name": "/\u{1b}[2J", "rates": rates, "via": [{ "node": 2, "rates": rates }] }],
         });
         let expected = [
-            "1 active stream (10 s average): appends/s 12, 1.5 KiB/s, readers 2, forwarded 25%",
+            "1 active stream (10 s average): appends/s 12, 1.5 KiB/s, reads/s 0.50, 2.0 KiB/s, readers 2, forwarded 25%",
             "Incomplete: no report from node 3 (down, or run with --no-traffic-stats).",
             "",
-            "APPENDS/S  BYTES/S  READERS  FORWARDED  STREAMS  OWNERS  PREFIX",
-            "12         1.5 KiB  2        25%        1        1,2     /a\u{fffd}/",
+            "APPENDS/S  BYTES/S  READS/S  READ BYTES/S  READERS  FORWARDED  STREAMS  OWNERS  PREFIX",
+            "12         1.5 KiB  0.50     2.0 KiB       2        25%        1        1,2     /a\u{fffd}/",
             "",
-            "APPENDS/S  BYTES/S  READERS  FORWARDED  VIA  OWNER  STREAM",
-            "12         1.5 KiB  2        -          2    -      /\u{fffd}[2J",
+            "APPENDS/S  BYTES/S  READS/S  READ BYTES/S  READERS  FORWARDED  VIA  OWNER  STREAM",
+            "12         1.5 KiB  0.50     2.0 KiB       2        -          2    -      /\u{fffd}[2J",
         ];
         assert_eq!(render(&serde_json::from_value(top).unwrap()), expected.join("\n"));
     }

@@ -1,4 +1,4 @@
-//! `headwater usage`: the streams, retained bytes and quotas of each segment below a prefix.
+//! `headwater usage`: the streams, retained bytes, quotas and traffic of each segment below a prefix.
 
 use crate::any_api::{AnyApiFlags, Api};
 use crate::client::decode;
@@ -10,6 +10,11 @@ use headwater_client::{Usage, UsagePage};
 use headwater_node_admin_api::Exit;
 use headwater_node_admin_api::tenants::{MAX_LIMIT, UsageQuery};
 use headwater_node_env::Env;
+use std::time::{Duration, UNIX_EPOCH};
+
+const COLUMNS: [&str; 7] =
+    ["PREFIX", "STREAMS", "BYTES", "MAX STREAMS", "MAX BYTES", "MAX LIVE READERS", "FULL"];
+const TRAFFIC_COLUMNS: [&str; 4] = ["APPENDED", "READ", "REQUESTS", "SINCE"];
 
 #[derive(Args)]
 pub(crate) struct UsageArgs {
@@ -42,7 +47,7 @@ pub(crate) async fn run(UsageArgs { prefix, total, api }: UsageArgs, env: Env) -
             page = fetch(&api, &prefix, Some(next), limit).await?;
         }
     }
-    note!("byte counts may be up to {} s old", page.max_age_seconds);
+    note!("byte counts and totals may be up to {} s old", page.max_age_seconds);
     Ok(Exit::Done)
 }
 
@@ -63,15 +68,34 @@ async fn fetch(
 
 fn print(page: &UsagePage, only_total: bool) {
     let segments = if only_total { &[][..] } else { &page.segments };
+    let all = || segments.iter().chain([&page.total]);
+    let mut columns = COLUMNS.to_vec();
     let mut rows = Vec::from_iter(segments.iter().map(|usage| row(usage, "")));
     rows.push(row(&page.total, if only_total { "" } else { " (total)" }));
-    print_table(
-        &["PREFIX", "STREAMS", "BYTES", "MAX STREAMS", "MAX BYTES", "MAX LIVE READERS", "FULL"],
-        &rows,
-    );
+
+    if all().any(|usage| usage.requests.is_some()) {
+        columns.extend(TRAFFIC_COLUMNS);
+        rows.iter_mut().zip(all()).for_each(|(row, usage)| row.extend(traffic(usage)));
+    }
+    print_table(&columns, &rows);
+
+    if all().any(|usage| usage.quota.is_some() && usage.requests.is_none()) {
+        note!("traffic is metered from cluster version 23; see `headwater upgrade status`");
+    }
     if page.next.is_some() && !only_total {
         note!("showing the first {} segments; --json prints all", segments.len());
     }
+}
+
+fn traffic(usage: &Usage) -> [String; 4] {
+    let since =
+        usage.since_ms.map(|ms| humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms)));
+    [
+        cell(usage.appended_bytes.map(byte_size)),
+        cell(usage.read_bytes.map(byte_size)),
+        cell(usage.requests),
+        cell(since.map(|since| since.to_string())),
+    ]
 }
 
 fn row(usage: &Usage, suffix: &str) -> Vec<String> {

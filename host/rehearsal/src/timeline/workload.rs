@@ -103,7 +103,7 @@ impl Workload {
     }
 }
 
-fn rates(TrafficRates { appends, bytes, readers }: TrafficRates) -> Option<Rates> {
+fn rates(TrafficRates { appends, bytes, readers, .. }: TrafficRates) -> Option<Rates> {
     let is_valid = [appends, bytes, readers].iter().all(|rate| (0.0..=MAX_RATE).contains(rate));
     is_valid.then_some(Rates { appends, bytes, readers })
 }

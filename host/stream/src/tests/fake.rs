@@ -160,6 +160,7 @@ impl Cluster {
         let streams = Streams::spawn(
             Parts {
                 log: log.clone(),
+                ledger: Arc::new(crate::quota::Ledger::new(log.clone())),
                 cache: BlockCache::new(&store, 1 << 20, 1 << 16),
                 deleter: unarchived_deleter(log.clone(), &store),
                 stores: store.into(),

@@ -64,8 +64,9 @@ async fn start(world: &World, objects: &Arc<InMemory>) -> Node {
     let settings = Settings { commit_age: Duration::from_millis(300), ..Settings::default() };
     let log = Arc::new(metadata.clone());
     let deleter = super::fake::unarchived_deleter(log.clone(), &store);
+    let ledger = Arc::new(crate::quota::Ledger::new(log.clone()));
     let streams = Streams::spawn(
-        Parts { log, stores: store.into(), deleter, cache, session, nonce, env, lease: None },
+        Parts { log, stores: store.into(), deleter, cache, ledger, session, nonce, env, lease: None },
         settings,
     );
 

@@ -1,10 +1,12 @@
 //! This node's part of the traffic statistics. See `docs/design/placement.md`.
 
 mod flow;
+mod reads;
 mod table;
 
 pub(crate) use flow::{Counts, Interval, Meter};
 pub use flow::{Flow, TRAFFIC_WINDOW};
+pub use reads::{CountedRead, ReadFlow};
 pub(crate) use table::Table;
 pub use table::{CountedReader, FlowKey};
 
@@ -49,13 +51,18 @@ impl Streams {
         });
         drop(last);
         flows.retain(|(_, flow)| !flow.is_negligible());
-        if flows.len() > MAX_REPORTED {
-            flows.select_nth_unstable_by(MAX_REPORTED, |a, b| {
-                b.1.weight().total_cmp(&a.1.weight()).then(a.0.cmp(&b.0))
-            });
-            flows.truncate(MAX_REPORTED);
-        }
-        flows.sort_by_key(|(key, _)| *key);
+        keep_busiest(&mut flows);
         Some(flows)
     }
+}
+
+/// Cuts flows to the size of a report, and orders them by key.
+fn keep_busiest(flows: &mut Vec<(FlowKey, Flow)>) {
+    if flows.len() > MAX_REPORTED {
+        flows.select_nth_unstable_by(MAX_REPORTED, |a, b| {
+            b.1.weight().total_cmp(&a.1.weight()).then(a.0.cmp(&b.0))
+        });
+        flows.truncate(MAX_REPORTED);
+    }
+    flows.sort_by_key(|(key, _)| *key);
 }

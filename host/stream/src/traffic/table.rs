@@ -96,6 +96,12 @@ impl Table {
     }
 }
 
+impl CountedReader {
+    pub(crate) fn add(&self, counts: Counts) {
+        self.table.add((self.stream, None), Flow::default(), counts);
+    }
+}
+
 impl Drop for CountedReader {
     fn drop(&mut self) {
         // An entry with readers is never removed.

@@ -15,6 +15,7 @@ import { NodeChart } from "./NodeChart"
 const FIGURES: Column[] = [
   ["Appends/s", "number"],
   ["Written", "number wide"],
+  ["Read", "number wide"],
   ["Readers", "number wide"],
   ["Forwarded", "number"],
 ]
@@ -78,7 +79,7 @@ export function Top() {
         source={top}
       >
         {streams.length === 0 ? (
-          <Empty>No stream has recent appends or live readers.</Empty>
+          <Empty>No stream has recent appends, reads or live readers.</Empty>
         ) : (
           <Table label="Busiest streams" columns={["Stream", ["Via", "number wide"], ["Owner", "number"], ...FIGURES]}>
             {streams.map(({ name, owner, via, rates, forwarded }) => (
@@ -122,6 +123,7 @@ function Figures({ rates, forwarded }: Omit<TrafficSum, "streams">) {
     <>
       <td class="number">{rates.appends > 0 && rates.appends < 0.1 ? "<0.1" : rate(rates.appends)}</td>
       <td class="number wide">{bytes(rates.bytes)}/s</td>
+      <td class="number wide">{bytes(rates.read_bytes)}/s</td>
       <td class="number wide">{count(rates.readers)}</td>
       <td class="number">{forwarded === null ? "–" : percent(forwarded)}</td>
     </>
