@@ -30,5 +30,7 @@ string_enum! {
         Operator = "operator",
         /// May send only GET requests and dry runs.
         Reader = "reader",
+        /// May manage the tenants below the prefixes of its token.
+        Manager = "manager",
     }
 }

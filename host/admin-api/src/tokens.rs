@@ -3,13 +3,14 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Creates an access token for the client listener.
+/// Creates an access token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokenRequest {
     /// 1 to 32 path prefixes. They match whole segments.
     pub prefixes: Vec<String>,
-    /// Permissions: `create`, `append`, `append-only`, `read`, `trim`, `delete`, `list` or `subscribe`.
+    /// Permissions: `create`, `append`, `append-only`, `read`, `trim`, `delete`, `list` or `subscribe`, and
+    /// for the admin API `manage` or `admin`.
     pub allow: Vec<String>,
     /// A label of up to 256 bytes. It need not be unique.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -54,6 +55,16 @@ pub struct Token {
     /// Its own limit of bytes per second.
     #[schema(required)]
     pub byte_rate: Option<u64>,
+}
+
+/// The token with which a change was made. It may have been revoked since.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Author {
+    /// Its id.
+    pub id: String,
+    /// Its label.
+    #[schema(required)]
+    pub name: Option<String>,
 }
 
 /// The tokens that have not been revoked.

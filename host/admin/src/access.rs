@@ -1,15 +1,16 @@
-//! Authorization. If a token is configured, requests must present it. Otherwise the listener is on loopback and
-//! accepts local clients, except the proxies, pages and webhooks through which a remote party could reach it.
+//! Authorization. If a token is configured, requests must present it or a stored one. Otherwise the listener is on
+//! loopback and accepts local clients, except the proxies, pages and webhooks through which others could reach it.
 
 use crate::Problem;
+use crate::caller::Caller;
+use crate::reach::Reach;
 use crate::route::Effect;
 use crate::state::RouterState;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
-use headwater_node_admin_api::access::Role;
 use headwater_node_auth::local::{find_outsider, is_local_host};
-use headwater_node_auth::{Identity, Refusal};
+use headwater_node_auth::{Identity, Refusal, token};
 use headwater_node_http::ClientAddress;
 use headwater_node_protocol::fields;
 use headwater_node_protocol::forwarded::bare_host;
@@ -17,40 +18,62 @@ use http::{HeaderMap, HeaderName, StatusCode, header};
 use std::net::IpAddr;
 use subtle::ConstantTimeEq;
 
-/// Middleware that adds the caller's [`Role`] to a request, or refuses it.
+/// Middleware that adds the [`Caller`] to a request, or refuses it.
 pub(crate) async fn authenticate(
     State(state): State<RouterState>,
     mut request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
-    let headers = request.headers();
-    let read_token = state.read_token.as_deref();
-    let role = match check(state.token.as_deref(), headers) {
-        Ok(()) => Role::Operator,
-        Err(_) if read_token.is_some() && check(read_token, headers).is_ok() => Role::Reader,
+    let caller = match identify(&state, request.headers()).await {
+        Ok(caller) => caller,
+        Err(problem) if problem.status().is_server_error() => return Err(problem),
         Err(problem) => {
-            let identity = fields::bearer(headers).map_or(Identity::MISSING, Identity::of_bearer);
+            let identity = fields::bearer(request.headers()).map_or(Identity::MISSING, Identity::of_bearer);
             return Err(refuse(&state, &request, identity, problem));
         }
     };
 
-    request.extensions_mut().insert(role);
+    request.extensions_mut().insert(caller);
     Ok(next.run(request).await)
 }
 
-/// Fails with 403 unless the role permits the effect.
-pub(crate) fn authorize(
-    state: &RouterState,
-    role: &Role,
-    effect: Effect,
-    request: &Request,
-) -> Result<(), Problem> {
-    if *role == Role::Operator || effect.is_for_readers() {
-        return Ok(());
-    }
+async fn identify(state: &RouterState, headers: &HeaderMap) -> Result<Caller, Problem> {
+    let has_token = state.token.is_some();
+    let read_token = state.read_token.as_deref();
+    let stored = fields::bearer(headers).and_then(|text| Some((token::id(text)?, text)));
 
-    let problem = Problem::new(StatusCode::FORBIDDEN, "this token is read-only");
-    Err(refuse(state, request, Identity::ADMIN_READER, problem))
+    match (check(state.token.as_deref(), headers), stored) {
+        // Without a token, a stored one can only limit a local client. It lets no other in.
+        (Ok(()), Some((id, text))) if !has_token => Caller::of_stored(&*state.node()?, id, text).await,
+        (Ok(()), _) => Ok(Caller::Operator),
+        (Err(_), _) if read_token.is_some() && check(read_token, headers).is_ok() => Ok(Caller::Reader),
+        (Err(_), Some((id, text))) if has_token => Caller::of_stored(&*state.node()?, id, text).await,
+        (Err(problem), _) => Err(problem),
+    }
+}
+
+/// Fails with 403 unless the caller may send this request.
+pub(crate) async fn authorize(
+    state: &RouterState,
+    caller: &Caller,
+    effect: Effect,
+    reach: Reach,
+    request: &mut Request,
+) -> Result<(), Problem> {
+    match caller {
+        Caller::Operator | Caller::Admin(..) => Ok(()),
+        Caller::Reader if effect.is_for_readers() => Ok(()),
+        Caller::Reader => {
+            let problem = Problem::new(StatusCode::FORBIDDEN, "this token is read-only");
+            Err(refuse(state, request, Identity::ADMIN_READER, problem))
+        }
+        Caller::Manager(id, manager) => match reach.check(manager, request, state).await {
+            Err(problem) if problem.status() == StatusCode::FORBIDDEN => {
+                Err(refuse(state, request, Identity::of_token(*id), problem))
+            }
+            result => result,
+        },
+    }
 }
 
 /// Fails with 401 unless the request is authorized, or with 403 if no token could authorize its proxy's client.

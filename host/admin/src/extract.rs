@@ -3,6 +3,8 @@
 //! Unlike axum's `Path`, they do not percent-decode: `/a%2Fb` and `/a/b` are different streams.
 
 use crate::audit::{Audit, Subject};
+use crate::caller::Caller;
+use crate::reach::Unchecked;
 use crate::state::RouterState;
 use crate::{AdminState, Problem};
 use axum::extract::{FromRequestParts, MatchedPath};
@@ -18,8 +20,23 @@ pub(crate) struct LocalNode(pub Arc<AdminState>);
 impl FromRequestParts<RouterState> for LocalNode {
     type Rejection = Problem;
 
-    async fn from_request_parts(_: &mut Parts, state: &RouterState) -> Result<Self, Problem> {
+    async fn from_request_parts(parts: &mut Parts, state: &RouterState) -> Result<Self, Problem> {
+        if parts.extensions.get::<Unchecked>().is_some() {
+            return Err(Problem::internal("route does not apply the limits of `manage`"));
+        }
         state.node().map(Self)
+    }
+}
+
+/// The node, for a handler that keeps the caller within its prefixes.
+pub(crate) struct Scoped(pub Arc<AdminState>, pub Caller);
+
+impl FromRequestParts<RouterState> for Scoped {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &RouterState) -> Result<Self, Problem> {
+        let caller = Caller::from_request_parts(parts, state).await?;
+        Ok(Self(state.node()?, caller))
     }
 }
 

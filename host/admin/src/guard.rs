@@ -1,12 +1,12 @@
 //! Applies a route's declaration to each of its requests.
 
-use crate::audit::Record;
+use crate::audit::{Record, on_behalf_of};
 use crate::body::RawBody;
+use crate::caller::Caller;
 use crate::ignored::Inputs;
 use crate::route::{Declaration, Effect};
 use crate::state::RouterState;
 use crate::{AdminState, Problem, access, quorum};
-use axum::Extension;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
@@ -24,26 +24,27 @@ pub(crate) struct Guard {
 /// Middleware for one handler.
 pub(crate) async fn run(
     State(guard): State<Arc<Guard>>,
-    Extension(role): Extension<Role>,
+    caller: Caller,
     mut request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
     let state = &guard.state;
     let effect = guard.effect_of(&mut request).await?;
-    access::authorize(state, &role, effect, &request)?;
+    access::authorize(state, &caller, effect, guard.declared.reach, &mut request).await?;
     let node = state.node()?;
 
     match effect {
         Effect::Reads => Ok(next.run(request).await),
         Effect::ReadsData | Effect::Rehearses => {
-            let _turn = if role == Role::Reader { Some(state.reader_turn.lock().await) } else { None };
+            let takes_turns = caller.role() != Role::Operator;
+            let _turn = if takes_turns { Some(state.reader_turn.lock().await) } else { None };
             guard.handle(&node, request, next).await
         }
         Effect::Changes(action) | Effect::Polls(action) => {
             let is_poll = matches!(effect, Effect::Polls(_));
             let record = Record::begin(state, &guard.operation, action, is_poll, &mut request);
 
-            let change = guard.handle(&node, request, next);
+            let change = on_behalf_of(caller.author(), guard.handle(&node, request, next));
             let result = if guard.declared.needs_quorum {
                 quorum::limit_wait(&node, change).await
             } else {

@@ -1,6 +1,7 @@
 //! The parts of the OpenAPI document that operations share: path parameters, errors, headers and security.
 
-use crate::route::Effect;
+use crate::reach::Reach;
+use crate::route::{Declaration, Effect};
 use headwater_node_admin_api::problem::ProblemDetails;
 use std::collections::BTreeMap;
 use utoipa::openapi::path::{Operation, Parameter, ParameterBuilder, ParameterIn};
@@ -16,7 +17,9 @@ use utoipa::{IntoParams, IntoResponses, OpenApi as _, PartialSchema, ToSchema};
     info(
         title = "Headwater: administration",
         description = "The admin listener of a node. An unknown path returns 404, an unsupported method 405 with \
-                       `Allow`, and an internal error 500. All errors are problem details (RFC 9457).",
+                       `Allow`, and an internal error 500. A token with only `manage` gets 403 outside its \
+                       prefixes, and from operations that do not mention it. All errors are problem details \
+                       (RFC 9457).",
         license(name = "Apache-2.0", identifier = "Apache-2.0"),
     ),
     servers((
@@ -89,7 +92,7 @@ error_responses! {
     400 BadRequest [] "The request is invalid, or is a change with a condition, parameter or body that it does not take.",
     401 Unauthorized ["WWW-Authenticate"]
         "The bearer token is missing or wrong, or a web page called a listener that has no token.",
-    403 Forbidden [] "The bearer token is read-only.",
+    403 Forbidden [] "The bearer token is read-only, or the request exceeds what it manages.",
     404 NotFound [] "The resource named in `detail` does not exist.",
     409 Conflict [] "The request conflicts with the state of the cluster.",
     412 NotMatched [] "The request has `If-Match` with a tag, which this API cannot check.",
@@ -122,8 +125,14 @@ pub(crate) fn render(operations: OpenApi) -> String {
 }
 
 /// Documents what the router and the body types add to every handler.
-pub(crate) fn complete(operation: &mut Operation, effect: Effect) {
+pub(crate) fn complete(operation: &mut Operation, Declaration { effect, reach, .. }: Declaration) {
     disallow_null_body(operation);
+    if reach != Reach::Closed {
+        let description = operation.description.take().unwrap_or_default();
+        let description =
+            format!("{description}\n\nA token with `manage` may call this within its prefixes.");
+        operation.description = Some(description.trim_start().to_owned());
+    }
 
     let responses = &mut operation.responses.responses;
     if !matches!(effect, Effect::Reads) {

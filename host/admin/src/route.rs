@@ -1,6 +1,7 @@
 //! A handler and what it declares about itself. Authorization, the log of changes and OpenAPI derive from that.
 
 use crate::body::RawBody;
+use crate::reach::Reach;
 use crate::state::RouterState;
 use utoipa_axum::router::UtoipaMethodRouter;
 
@@ -40,6 +41,8 @@ pub(crate) struct Action {
 #[derive(Clone, Copy)]
 pub(crate) struct Declaration {
     pub effect: Effect,
+    /// What a token with `manage` may ask for.
+    pub reach: Reach,
     /// Recognizes a body that asks only for a rehearsal.
     pub is_dry_run: Option<fn(&RawBody) -> bool>,
     /// Whether a change ends when the quorum is lost.
@@ -56,7 +59,15 @@ pub(crate) struct Route {
 impl Route {
     fn new(handler: Handler, effect: Effect) -> Route {
         let needs_raise = !matches!(effect, Effect::Reads);
-        Route { handler, declared: Declaration { effect, is_dry_run: None, needs_quorum: true, needs_raise } }
+        let reach = Reach::Closed;
+        let declared = Declaration { effect, reach, is_dry_run: None, needs_quorum: true, needs_raise };
+        Route { handler, declared }
+    }
+
+    /// Opens the route to tokens with `manage`.
+    pub(crate) fn for_managers(mut self, reach: Reach) -> Route {
+        self.declared.reach = reach;
+        self
     }
 
     pub(crate) fn unless(mut self, is_dry_run: fn(&RawBody) -> bool) -> Route {

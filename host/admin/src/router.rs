@@ -44,8 +44,8 @@ impl RouteTable {
         let routes = [self.probes, self.resources, vec![self.stream], self.stream_actions];
         let mut document = OpenApiRouter::default();
         for mut route in routes.into_iter().flatten() {
-            let effect = route.declared.effect;
-            openapi::complete(operation(&mut route).1, effect);
+            let declared = route.declared;
+            openapi::complete(operation(&mut route).1, declared);
             document = document.routes(route.handler);
         }
         document.into_openapi()

@@ -3,6 +3,7 @@
 use crate::grant::Holder;
 use crate::signature::Claims;
 use crate::{jwt, token};
+use headwater_node_metadata::access::TokenId;
 
 /// The kind of a credential.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -58,6 +59,11 @@ impl Identity {
             Some(claims) => Identity::claimed(Kind::Jwt, jwt::name(&claims)),
             None => Identity::claimed(Kind::Unknown, None),
         }
+    }
+
+    /// A stored token that was verified.
+    pub fn of_token(id: TokenId) -> Identity {
+        Identity { kind: Kind::StoredToken, id: Some(id.to_string()), is_genuine: true }
     }
 
     pub(crate) fn of_signature(text: &str) -> Identity {

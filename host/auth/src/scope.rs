@@ -9,7 +9,7 @@ use std::str::FromStr;
 const MAX_PREFIXES: usize = 32;
 const MAX_PREFIX_BYTES: usize = 1024;
 
-/// A kind of request. The numbers are stored in the metadata.
+/// A kind of request for streams. The numbers are stored in the metadata, with those of `token.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Permission {
     /// Create a stream, with its initial data.
@@ -85,9 +85,13 @@ impl Prefix {
 
     /// Whether it covers a canonical name.
     pub fn covers(&self, name: &str) -> bool {
-        name.strip_prefix(&self.0)
-            .is_some_and(|rest| self.0.ends_with('/') || rest.is_empty() || rest.starts_with('/'))
+        covers(&self.0, name)
     }
+}
+
+pub(crate) fn covers(prefix: &str, name: &str) -> bool {
+    name.strip_prefix(prefix)
+        .is_some_and(|rest| prefix.ends_with('/') || rest.is_empty() || rest.starts_with('/'))
 }
 
 impl FromStr for Prefix {
@@ -128,14 +132,16 @@ impl Scope {
 
     /// Validates prefixes and permission names. Every prefix gets every permission.
     pub fn parse(prefixes: &[String], permissions: &[String]) -> Result<Scope, String> {
-        if !(1..=MAX_PREFIXES).contains(&prefixes.len()) || permissions.is_empty() {
+        Scope::uniform(prefixes, bits_of(permissions.iter().map(String::as_str))?)
+    }
+
+    /// Validates prefixes, and gives each of them the same permissions.
+    pub(crate) fn uniform(prefixes: &[String], bits: u32) -> Result<Scope, String> {
+        if !(1..=MAX_PREFIXES).contains(&prefixes.len()) || bits == 0 {
             return Err(format!("a token needs 1 to {MAX_PREFIXES} prefixes and at least one permission"));
         }
-        let mut scope = Scope::default();
-        for prefix in prefixes {
-            scope.add(prefix, permissions.iter().map(String::as_str))?;
-        }
-        Ok(scope)
+        let entries = prefixes.iter().map(|prefix| Ok((prefix.parse()?, bits)));
+        entries.collect::<Result<_, String>>().map(Scope)
     }
 
     /// Validates and adds permissions on one prefix.
@@ -147,12 +153,7 @@ impl Scope {
         if self.0.len() == MAX_PREFIXES {
             return Err(format!("a token may have at most {MAX_PREFIXES} prefixes"));
         }
-        let prefix = prefix.parse()?;
-        let mut bits = 0;
-        for permission in permissions {
-            bits |= permission.parse::<Permission>()? as u32;
-        }
-        self.0.push((prefix, bits));
+        self.0.push((prefix.parse()?, bits_of(permissions)?));
         Ok(())
     }
 
@@ -171,6 +172,10 @@ impl Scope {
         // Only the complete segments are certain.
         self.allows(permission, &start[..start.rfind('/').map_or(0, |at| at + 1)])
     }
+}
+
+fn bits_of<'a>(mut permissions: impl Iterator<Item = &'a str>) -> Result<u32, String> {
+    permissions.try_fold(0, |bits, name| Ok(bits | name.parse::<Permission>()? as u32))
 }
 
 #[cfg(test)]

@@ -40,19 +40,20 @@ struct CreateArgs {
     /// Path prefix that the token may use, such as /a/. Matches whole segments. Can be repeated.
     #[arg(long, value_name = "PATH", required = true)]
     prefix: Vec<String>,
-    /// Comma-separated permissions. `append` can also close a stream, and `append-only` cannot.
+    /// Comma-separated permissions. `append` can also close a stream, and `append-only` cannot. `manage` and `admin`
+    /// are for the admin API.
     #[arg(
         long,
         value_name = "PERMISSION",
         required = true,
         value_delimiter = ',',
-        value_parser = ["create", "append", "append-only", "read", "trim", "delete", "list", "subscribe"]
+        value_parser = ["create", "append", "append-only", "read", "trim", "delete", "list", "subscribe", "manage", "admin"]
     )]
     allow: Vec<String>,
     /// Lifetime, such as 30d. By default the token does not expire.
     #[arg(long, value_name = "TIME")]
     expires: Option<String>,
-    /// A label for `headwater token list`.
+    /// A label for `headwater token list` and the log of changes.
     #[arg(long, value_name = "TEXT")]
     name: Option<String>,
     /// Requests per second on each node. Defaults to the node's --token-request-rate.

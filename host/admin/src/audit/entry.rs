@@ -2,7 +2,7 @@
 
 use crate::policy_status::policy_name;
 use crate::route::Action;
-use headwater_node_metadata::access::TokenId;
+use headwater_node_metadata::access::{Author, TokenId};
 use headwater_node_metadata::{Digest, NodeId, View};
 use http::StatusCode;
 use serde_json::{Map, Value};
@@ -75,11 +75,16 @@ impl Entry {
     pub(super) fn sentence(
         &self,
         client: Option<IpAddr>,
+        author: Option<&Author>,
         action: Action,
         status: Option<StatusCode>,
     ) -> String {
         let Action { verb, past, object } = action;
         let client = client.map_or("an unknown client".to_owned(), |client| client.to_string());
+        let client = match author {
+            Some(author) => format!("{client} with {author}"),
+            None => client,
+        };
         let mut object = match (&self.subject, object.split_once('{')) {
             (Some(subject), Some((start, _))) => format!("{start}{}", subject.describe()),
             _ => object.replace(['{', '}'], ""),

@@ -2,16 +2,20 @@
 //!
 //! It shows only what an extractor or the handler has understood, because anything else may be a misplaced secret.
 
+mod author;
 mod entry;
 
+pub(crate) use author::{authored, on_behalf_of};
 pub(crate) use entry::Subject;
 
+use crate::caller::Caller;
 use crate::extract::StreamName;
 use crate::route::Action;
 use crate::state::RouterState;
 use axum::extract::{FromRequestParts, Request};
 use entry::{Entry, shorten};
 use headwater_node_http::ClientAddress;
+use headwater_node_metadata::access::Author;
 use headwater_node_metadata::sha256;
 use http::request::Parts;
 use http::{Extensions, StatusCode};
@@ -70,6 +74,7 @@ pub(crate) struct Record<'a> {
     action: Action,
     is_poll: bool,
     client: Option<IpAddr>,
+    author: Option<Author>,
     audit: Audit,
     status: Option<StatusCode>,
 }
@@ -89,7 +94,8 @@ impl<'a> Record<'a> {
         request.extensions_mut().insert(audit.clone());
 
         let client = request.extensions().get::<ClientAddress>().map(|client| client.0);
-        Record { state, operation, action, is_poll, client, audit, status: None }
+        let author = request.extensions().get().and_then(Caller::author);
+        Record { state, operation, action, is_poll, client, author, audit, status: None }
     }
 
     pub(crate) fn end(mut self, status: StatusCode) {
@@ -108,7 +114,7 @@ impl Drop for Record<'_> {
             entry.arguments.clear();
         }
 
-        let sentence = entry.sentence(self.client, self.action, self.status);
+        let sentence = entry.sentence(self.client, self.author.as_ref(), self.action, self.status);
         let now = self.state.env.clock.monotonic();
         {
             let (last, recorded_at) = &mut *self.state.last_record.lock();
@@ -131,6 +137,8 @@ impl Drop for Record<'_> {
             arguments = arguments.as_deref().map(shorten),
             result,
             client = self.client.map(tracing::field::display),
+            token = self.author.as_ref().map(|author| author.token.to_string()),
+            token_name = self.author.as_ref().and_then(|author| author.name.as_deref()),
             "admin change"
         );
         crate::events::record_request(self.state, sentence);

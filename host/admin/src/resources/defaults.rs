@@ -3,7 +3,8 @@
 use crate::Problem;
 use crate::audit::{Audit, Subject};
 use crate::body::Json;
-use crate::extract::{LocalNode, PrefersMinimal, Query};
+use crate::caller::Caller;
+use crate::extract::{LocalNode, PrefersMinimal, Query, Scoped};
 use crate::metadata::{latest_view, propose};
 use crate::openapi::{BadRequest, NotFound};
 use headwater_node_admin_api::defaults::{Defaults, DefaultsList, DefaultsRequest, PrefixQuery};
@@ -19,8 +20,8 @@ use std::time::Duration;
     operation_id = "defaults",
     responses((status = 200, body = DefaultsList, description = "The defaults of every prefix.")),
 )]
-pub(crate) async fn list(LocalNode(state): LocalNode) -> Json<DefaultsList> {
-    describe_all(&*latest_view(&state).await)
+pub(crate) async fn list(Scoped(state, caller): Scoped) -> Json<DefaultsList> {
+    describe_all(&*latest_view(&state).await, &caller)
 }
 
 /// Set the defaults of a prefix
@@ -60,7 +61,7 @@ pub(crate) async fn set(
     ),
 )]
 pub(crate) async fn remove(
-    LocalNode(state): LocalNode,
+    Scoped(state, caller): Scoped,
     audit: Audit,
     Query(query): Query<PrefixQuery>,
     PrefersMinimal(is_minimal): PrefersMinimal,
@@ -77,7 +78,7 @@ pub(crate) async fn remove(
     Ok(if is_minimal {
         Json(DefaultsList { defaults: Vec::new() })
     } else {
-        describe_all(&state.metadata.view())
+        describe_all(&state.metadata.view(), &caller)
     })
 }
 
@@ -85,8 +86,9 @@ pub(crate) fn canonical(prefix: &str) -> Result<String, Problem> {
     prefix.parse::<Prefix>().map(|prefix| prefix.as_str().to_owned()).map_err(Problem::bad)
 }
 
-fn describe_all(view: &View) -> Json<DefaultsList> {
-    Json(DefaultsList { defaults: view.defaults().map(|(prefix, it)| describe(prefix, it)).collect() })
+fn describe_all(view: &View, caller: &Caller) -> Json<DefaultsList> {
+    let visible = view.defaults().filter(|(prefix, _)| caller.sees(prefix));
+    Json(DefaultsList { defaults: visible.map(|(prefix, defaults)| describe(prefix, defaults)).collect() })
 }
 
 fn describe(prefix: &str, model::Defaults { ttl, retention, added }: model::Defaults) -> Defaults {

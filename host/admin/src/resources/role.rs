@@ -1,8 +1,8 @@
 //! Tells a caller its role.
 
 use crate::body::Json;
-use axum::Extension;
-use headwater_node_admin_api::access::{Access, Role};
+use crate::caller::Caller;
+use headwater_node_admin_api::access::Access;
 
 /// Get the caller's role
 #[utoipa::path(
@@ -11,6 +11,6 @@ use headwater_node_admin_api::access::{Access, Role};
     operation_id = "access",
     responses((status = 200, body = Access, description = "The role.")),
 )]
-pub(crate) async fn get(Extension(role): Extension<Role>) -> Json<Access> {
-    Json(Access { role })
+pub(crate) async fn get(caller: Caller) -> Json<Access> {
+    Json(Access { role: caller.role() })
 }

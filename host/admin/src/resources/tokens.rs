@@ -1,17 +1,19 @@
-//! Creates, lists and revokes the access tokens of stream clients.
+//! Creates, lists and revokes stored tokens.
 
-use crate::Problem;
 use crate::audit::{Audit, Subject};
 use crate::body::Json;
-use crate::extract::{LocalNode, PathParam};
-use crate::metadata::{latest_view, propose};
+use crate::caller::Caller;
+use crate::extract::{PathParam, Scoped};
+use crate::metadata::{latest_view, propose, wait_for_archive};
 use crate::openapi::{BadRequest, Conflict, NotFound, TokenParam};
-use headwater_node_admin_api::tokens::{Revocation, Token, TokenList, TokenRequest};
+use crate::{AdminState, Problem};
+use headwater_node_admin_api::tokens::{Author, Revocation, Token, TokenList, TokenRequest};
 use headwater_node_admin_api::values::duration;
-use headwater_node_auth::{Permission, Scope, token};
-use headwater_node_metadata::Command;
+use headwater_node_auth::{delegation, token};
 use headwater_node_metadata::access::{self as model, AccessCommand, RateLimits, TokenId};
+use headwater_node_metadata::{Command, Rejection};
 use headwater_node_protocol::time;
+use http::StatusCode;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
@@ -21,7 +23,7 @@ const MAX_LIFETIME_SECS: u64 = 100 * 366 * 86_400;
 /// Create an access token
 ///
 /// The response is the only place where the secret appears. The token works at once on every node that runs with
-/// `--auth required`.
+/// `--auth required`. One that is created with `manage` cannot exceed or outlive its creator.
 #[utoipa::path(
     post,
     path = "/admin/tokens",
@@ -30,11 +32,11 @@ const MAX_LIFETIME_SECS: u64 = 100 * 366 * 86_400;
     responses((status = 200, body = Token, description = "The token, with its secret."), Conflict),
 )]
 pub(crate) async fn create(
-    LocalNode(state): LocalNode,
+    Scoped(state, caller): Scoped,
     audit: Audit,
     Json(request): Json<TokenRequest>,
 ) -> Result<Json<Token>, Problem> {
-    let scope = Scope::parse(&request.prefixes, &request.allow).map_err(Problem::bad)?;
+    let scope = token::parse_scope(&request.prefixes, &request.allow).map_err(Problem::bad)?;
     if request
         .name
         .as_ref()
@@ -52,11 +54,38 @@ pub(crate) async fn create(
     let lifetime_ms = request.expires.as_deref().map(lifetime_ms).transpose().map_err(Problem::bad)?;
     let (id, text, token) =
         token::generate(&state.env, request.name, scope, limits, lifetime_ms.map(|ms| now_ms + ms));
+    if let Some(manager) = caller.manager() {
+        let checked =
+            delegation::check(manager, &token, state.token_limits).and(check_lifetime(manager, &token));
+        checked.map_err(|cause| {
+            Problem::new(StatusCode::FORBIDDEN, format!("cannot create the token: {cause}"))
+        })?;
+    }
     audit.subject(Subject::Token(id));
 
     let description = describe(id, &token, now_ms);
+    let is_for_admin_api = token.permissions & (token::MANAGE | token::ADMIN) != 0;
     propose(&state, Command::Access(AccessCommand::CreateToken(id, Arc::new(token)))).await?;
+    if is_for_admin_api {
+        // The admin API rejects a token that its node's view lacks.
+        state.peers.catch_up().await;
+    }
     Ok(Json(Token { token: Some(text), ..description }))
+}
+
+/// Applies only to a new token, so that a manager still covers those of its predecessors.
+fn check_lifetime(manager: &model::Token, token: &model::Token) -> Result<(), String> {
+    match manager.expires_ms {
+        Some(end_ms) if token.expires_ms.is_none_or(|at| at > end_ms) => {
+            Err(format!("it must expire by {}, as the managing token does", time::format(end_ms)))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether the caller may see and revoke a token.
+fn is_covered(state: &AdminState, caller: &Caller, token: &model::Token) -> bool {
+    caller.manager().is_none_or(|manager| delegation::check(manager, token, state.token_limits).is_ok())
 }
 
 fn rate(rate: Option<u64>, kind: &str) -> Result<Option<NonZeroU64>, Problem> {
@@ -78,10 +107,10 @@ fn lifetime_ms(text: &str) -> Result<u64, String> {
     operation_id = "tokens",
     responses((status = 200, body = TokenList, description = "The tokens, without their secrets.")),
 )]
-pub(crate) async fn list(LocalNode(state): LocalNode) -> Json<TokenList> {
+pub(crate) async fn list(Scoped(state, caller): Scoped) -> Json<TokenList> {
     let view = latest_view(&state).await;
     let now_ms = state.env.now_ms();
-    let mut tokens: Vec<_> = view.tokens().collect();
+    let mut tokens: Vec<_> = view.tokens().filter(|(_, token)| is_covered(&state, &caller, token)).collect();
     tokens.sort_by_key(|(_, token)| token.created_ms);
     Json(TokenList { tokens: tokens.into_iter().map(|(id, token)| describe(id, token, now_ms)).collect() })
 }
@@ -100,17 +129,28 @@ pub(crate) async fn list(LocalNode(state): LocalNode) -> Json<TokenList> {
     ),
 )]
 pub(crate) async fn revoke(
-    LocalNode(state): LocalNode,
+    Scoped(state, caller): Scoped,
     audit: Audit,
     PathParam(id): PathParam,
 ) -> Result<Json<Revocation>, Problem> {
     let id: TokenId = id.parse().map_err(Problem::bad)?;
     audit.subject(Subject::Token(id));
 
+    // To a manager, a token that it does not cover is like one that was revoked.
+    let stored = state.metadata.view().token(id).cloned();
+    if caller.is_manager() && !stored.is_some_and(|stored| is_covered(&state, &caller, &stored)) {
+        wait_for_archive(&state).await?;
+        return Err(Problem::absent(format!("{}, or this token does not manage it", Rejection::NoToken(id))));
+    }
+
     propose(&state, Command::Access(AccessCommand::RevokeToken(id))).await?;
     let nodes = state.peers.catch_up().await.into_iter();
     let unconfirmed_nodes = nodes.filter(|(_, result)| result.is_err()).map(|(node, _)| node.0).collect();
     Ok(Json(Revocation { id: id.to_string(), unconfirmed_nodes }))
+}
+
+pub(crate) fn describe_author(author: &model::Author) -> Author {
+    Author { id: author.token.to_string(), name: author.name.clone() }
 }
 
 fn describe(id: TokenId, token: &model::Token, now_ms: u64) -> Token {
@@ -119,7 +159,7 @@ fn describe(id: TokenId, token: &model::Token, now_ms: u64) -> Token {
         token: None,
         name: token.name.clone(),
         prefixes: token.prefixes.clone(),
-        allow: Permission::from_bits(token.permissions).map(|permission| permission.to_string()).collect(),
+        allow: token::permission_names(token).map(str::to_owned).collect(),
         created_at: time::format(token.created_ms),
         expires_at: token.expires_ms.map(time::format),
         expired: token.expires_ms.is_some_and(|at| at <= now_ms),

@@ -4,6 +4,7 @@ use crate::client::{AdminClient, decode};
 use crate::output::format::{cell, plural, sanitize, short_digest};
 use crate::output::{print_json, print_table};
 use headwater_node_admin_api::policies::{AuditAction, AuditEntry, FailureMode, PolicyList};
+use headwater_node_admin_api::tokens::Author;
 use headwater_node_metadata::Digest;
 use headwater_node_protocol::time;
 
@@ -35,7 +36,14 @@ fn row(entry: &AuditEntry) -> Vec<String> {
     } else {
         (short_digest(&entry.digest), sanitize(&entry.name))
     };
-    vec![time::format(entry.at_ms), cell(entry.index), node, digest, name, config(entry), describe(entry)]
+    let what = match &entry.token {
+        Some(Author { id, name: Some(name) }) => {
+            format!("{} (by token {} {name:?})", describe(entry), cell(id))
+        }
+        Some(Author { id, name: None }) => format!("{} (by token {})", describe(entry), cell(id)),
+        None => describe(entry),
+    };
+    vec![time::format(entry.at_ms), cell(entry.index), node, digest, name, config(entry), what]
 }
 
 /// The digest of the configuration, as `deploy` prints it.

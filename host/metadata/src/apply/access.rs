@@ -25,6 +25,10 @@ impl Apply<'_> {
                 self.state.url_keys.remove(&last.saturating_sub(1));
                 self.state.url_keys.insert(*number, key.clone());
             }
+            AccessCommand::Authored(author, command) => {
+                self.author = Some(author.clone());
+                return self.command(command);
+            }
         }
         Ok(Done::Applied(Answer::Done))
     }

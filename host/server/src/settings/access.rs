@@ -129,6 +129,10 @@ impl AuthFlags {
         self.jwks.is_some()
     }
 
+    pub(crate) fn token_limits(&self) -> RateLimits {
+        RateLimits { requests: self.token_request_rate, bytes: self.token_byte_rate }
+    }
+
     /// `None` without `--auth required`. Has no app tokens yet.
     pub(crate) fn options(&self, is_single_node: bool) -> Option<Options> {
         let jwt = || {
@@ -140,7 +144,7 @@ impl AuthFlags {
             public: self.public_prefix.clone(),
             app_tokens: Vec::new(),
             jwt: jwt(),
-            limits: RateLimits { requests: self.token_request_rate, bytes: self.token_byte_rate },
+            limits: self.token_limits(),
             max_staleness: self.auth_max_staleness,
             is_single_node,
         })

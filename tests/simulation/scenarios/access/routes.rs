@@ -79,6 +79,11 @@ const ADMIN_ROUTES: &[(&str, Role)] = &[
     ("GET /admin/events", Role::Reader),
     ("GET /admin/explain", Role::Reader),
     ("GET /admin/explain/scenario", Role::Reader),
+    ("DELETE /admin/holds", Role::Operator),
+    ("GET /admin/holds", Role::Reader),
+    ("POST /admin/holds", Role::Operator),
+    ("GET /admin/labels", Role::Reader),
+    ("POST /admin/labels", Role::Operator),
     ("GET /admin/nodes", Role::Reader),
     ("DELETE /admin/nodes/{node}", Role::Operator),
     ("GET /admin/nodes/{node}", Role::Reader),
@@ -120,6 +125,7 @@ const ADMIN_ROUTES: &[(&str, Role)] = &[
     ("POST /admin/streams/{stream}/accept-loss", Role::Operator),
     ("POST /admin/streams/{stream}/retention", Role::Operator),
     ("POST /admin/streams/{stream}/trim", Role::Operator),
+    ("POST /admin/streams/{stream}/ttl", Role::Operator),
     ("GET /admin/subscriptions", Role::Reader),
     ("POST /admin/tail", Role::Operator),
     ("GET /admin/tokens", Role::Reader),
@@ -136,6 +142,29 @@ const ADMIN_ROUTES: &[(&str, Role)] = &[
     ("GET /health", Role::Anyone),
     ("GET /metrics", Role::Reader),
     ("GET /ready", Role::Anyone),
+];
+
+/// The routes that are open to `manage`, each with a query, a body, and the status if the token is for another
+/// prefix than `/a/`. Every other route is closed.
+const MANAGED_ROUTES: &[(&str, &str, &str, u16)] = &[
+    ("GET /admin/access", "", "", 200),
+    ("GET /admin/defaults", "", "", 200),
+    ("POST /admin/defaults", "", r#"{"prefix":"/a/b/","ttl":"1d"}"#, 403),
+    ("DELETE /admin/defaults", "?prefix=/a/b/", "", 403),
+    ("GET /admin/holds", "", "", 200),
+    ("POST /admin/holds", "", r#"{"prefix":"/a/b/"}"#, 403),
+    ("GET /admin/labels", "?prefix=/a/", "", 403),
+    ("POST /admin/labels", "", r#"{"prefix":"/a/b/","set":{"plan":"pro"}}"#, 403),
+    ("GET /admin/quotas", "", "", 200),
+    ("POST /admin/quotas", "", r#"{"prefix":"/a/b/","streams":1}"#, 403),
+    ("DELETE /admin/quotas", "?prefix=/a/b/", "", 403),
+    ("GET /admin/streams/{stream}", "", "", 403),
+    ("POST /admin/streams/{stream}/retention", "", r#"{"age":"1d"}"#, 403),
+    ("POST /admin/streams/{stream}/ttl", "", r#"{"ttl":"1d"}"#, 403),
+    ("GET /admin/tokens", "", "", 200),
+    ("POST /admin/tokens", "", r#"{"prefixes":["/a/b/"],"allow":["read"]}"#, 403),
+    ("DELETE /admin/tokens/{token}", "", "", 404),
+    ("GET /admin/usage", "?prefix=/a/", "", 403),
 ];
 
 /// Fails unless the table has exactly the routes of an OpenAPI document.
@@ -266,6 +295,8 @@ fn every_admin_route_checks_its_credential() {
         }
         let mut invalid = cluster.bad_credentials().await?;
         invalid.push(("stream", cluster.token("/", &ALL).await?.text));
+        let admin = cluster.token("/", &["admin"]).await?.text;
+        let manager = cluster.token("/", &[&ALL[..], &["trim", "manage"]].concat()).await?.text;
         let undocumented = [("GET /admin/faults", Role::Reader), ("POST /admin/faults", Role::Operator)];
         for &(route, role) in ADMIN_ROUTES.iter().chain(&undocumented) {
             let (method, path) = fill(route, "a/s");
@@ -286,7 +317,39 @@ fn every_admin_route_checks_its_credential() {
             }
             let reader = status(READ_TOKEN).await?;
             ensure!(reader != 401 && (reader == 403) == (role == Role::Operator), "{route}: {reader}");
-            ensure!(!matches!(status(ADMIN_TOKEN).await?, 401 | 403), "{route}");
+            let operator = status(ADMIN_TOKEN).await?;
+            ensure!(!matches!(operator, 401 | 403), "{route}");
+            let stored = status(&admin).await?;
+            ensure!(stored == operator || (operator, stored) == (200, 409), "{route} with admin: {stored}");
+
+            let is_open = role == Role::Anyone || MANAGED_ROUTES.iter().any(|managed| managed.0 == route);
+            let managing = status(&manager).await?;
+            ensure!(managing != 401 && (managing != 403) == is_open, "{route} with manage: {managing}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn every_route_that_is_open_to_managers_checks_the_prefix() {
+    scenario(async |cluster| {
+        cluster.start_secured(&[]).await?;
+        cluster.open_secured(&["/a/s"]).await?;
+        let inside = cluster.token("/a/", &["manage", "read"]).await?.text;
+        let outside = cluster.token("/a/c/", &["manage", "read"]).await?.text;
+        let tenant = cluster.token("/a/b/", &["read"]).await?;
+
+        for &(route, query, body, refusal) in MANAGED_ROUTES {
+            let with_token = route.replace("{token}", &tenant.id);
+            let (method, path) = fill(&with_token, "a/s");
+            let target = format!("{path}{query}");
+            for (token, status) in [(&outside, refusal), (&inside, 200)] {
+                cluster
+                    .call_admin(ENTRY, token, method, &target, body)
+                    .await?
+                    .expect(status)
+                    .context(route)?;
+            }
         }
         Ok(())
     });

@@ -24,6 +24,11 @@ function remark({ change, faults, why }: AuditEntry): string {
   return why === null ? "" : `: ${why}`
 }
 
+function author({ token }: AuditEntry): string {
+  if (token === undefined) return ""
+  return token.name === null ? ` (by token ${token.id})` : ` (by token ${token.id} ${JSON.stringify(token.name)})`
+}
+
 export function AuditLog({ source, version }: { source: Resource<PolicyList>; version: number }) {
   return (
     <Card title="Audit log" source={source}>
@@ -34,7 +39,7 @@ export function AuditLog({ source, version }: { source: Resource<PolicyList>; ve
             <div class="grow">
               {CHANGES[entry.change] ?? entry.change} <strong>{entry.name}</strong>
               {entry.config_digest && ` with configuration ${entry.config_digest.slice(0, 12)}`}
-              <Text>{remark(entry)}</Text>
+              <Text>{remark(entry) + author(entry)}</Text>
               {entry.config_kept && <KeptConfig entry={entry} version={version} />}
             </div>
           </li>

@@ -41,6 +41,9 @@ function Console() {
   useEffect(() => {
     document.title = `${capitalize(view)} · Headwater`
   }, [view])
+  useEffect(() => {
+    if (role === "manager") rejection.set("the dashboard needs the `admin` permission, and this token has only `manage`")
+  }, [role])
 
   const isCutOff = cluster.data?.stale === true || cluster.data?.quorum === false
   const hasQuorum = !isCutOff && !problems.data?.some(({ code }) => code === "quorum_lost")
