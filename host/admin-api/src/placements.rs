@@ -29,6 +29,9 @@ pub struct PlacementHistory {
     /// Current labels by node id.
     #[schema(value_type = BTreeMap<String, BTreeMap<String, String>>)]
     pub labels: BTreeMap<u64, BTreeMap<String, String>>,
+    /// Current labels by stream name. Absent if none of the streams has any.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub stream_labels: BTreeMap<String, BTreeMap<String, String>>,
     /// Placements, oldest first.
     pub placements: Vec<Placement>,
     /// A scenario file for `headwater policy test`. Absent unless it was requested and there is a decision.

@@ -8,6 +8,9 @@ use std::collections::BTreeMap;
 pub struct History {
     /// The current labels of each node, by id.
     pub labels: BTreeMap<u64, BTreeMap<String, String>>,
+    /// The current labels of the streams that have any, by name.
+    #[serde(default)]
+    pub stream_labels: BTreeMap<String, BTreeMap<String, String>>,
     /// The placements, oldest first.
     pub placements: Vec<PlacementRecord>,
 }

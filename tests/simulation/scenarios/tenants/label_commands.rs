@@ -275,6 +275,11 @@ fn explain_and_exported_scenarios_have_the_labels_of_a_stream() {
         expect_on(cluster, 1, "explain /t/acme/a", 0, &["labels    plan=enterprise pool=big region=us"])
             .await?;
 
+        cluster.write_operator_file("history.json", cluster.command(1, &["policy", "history"]).await?)?;
+        let replay = "policy simulate builtin:rules --config rules.toml --replay history.json";
+        let replayed = cluster.command(1, &Vec::from_iter(replay.split(' '))).await?;
+        ensure!(!replayed.contains("refus"), "{replayed}");
+
         // A scenario has the labels of its time.
         label(cluster, "/t/acme/ plan=free", 0, &[]).await?;
         let placements = cluster.api(1).get("/admin/placements?scenario=true").await?.json()?;
