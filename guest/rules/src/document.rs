@@ -13,8 +13,24 @@ pub fn parse(text: &str) -> Result<Spanned<DeValue<'_>>> {
 }
 
 fn locate(text: &str, offset: usize, message: &str) -> String {
-    let line = 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
-    format!("line {line}: {message}")
+    format!("line {}: {message}", line_at(text, offset))
+}
+
+fn line_at(text: &str, offset: usize) -> usize {
+    1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count()
+}
+
+/// The offsets of a text's line breaks, for finding the lines of many values.
+pub struct Lines(Vec<usize>);
+
+impl Lines {
+    pub fn of(text: &str) -> Lines {
+        Lines(text.match_indices('\n').map(|(offset, _)| offset).collect())
+    }
+
+    pub fn find(&self, value: Value) -> u32 {
+        1 + self.0.partition_point(|offset| *offset < value.value.span().start) as u32
+    }
 }
 
 /// A value with its key and position.
@@ -32,6 +48,10 @@ impl<'a> Value<'a> {
 
     pub fn error(self, message: &str) -> String {
         locate(self.text, self.value.span().start, message)
+    }
+
+    pub fn line(self) -> usize {
+        line_at(self.text, self.value.span().start)
     }
 
     pub fn must(self, requirement: &str) -> String {
@@ -89,6 +109,11 @@ impl<'a> Value<'a> {
         let table =
             self.value.get_ref().as_table().ok_or_else(|| self.must("be a table: { key = \"value\" }"))?;
         Ok(table.iter().map(|(key, value)| Self { key: key.get_ref(), value, ..self }).collect())
+    }
+
+    /// The value of a key, if this is a table that has it.
+    pub fn get(self, key: &str) -> Option<Self> {
+        self.entries().ok()?.into_iter().find(|entry| entry.key == key)
     }
 
     /// Returns the values of these keys. Any other key is an error.

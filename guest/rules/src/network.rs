@@ -4,10 +4,13 @@ use crate::document::{Result, Value};
 use crate::ranges::Range;
 use std::net::IpAddr;
 
-/// Calls `read` with the key of an address. An unknown address is in no network.
+/// The key of an unknown address, which is in no network.
+pub const UNKNOWN: &[u8] = &[];
+
+/// Calls `read` with the key of an address.
 pub fn with_key<R>(address: Option<IpAddr>, read: impl FnOnce(&[u8]) -> R) -> R {
     match address.map(|address| address.to_canonical()) {
-        None => read(&[]),
+        None => read(UNKNOWN),
         Some(IpAddr::V4(address)) => {
             let [a, b, c, d] = address.octets();
             read(&[4, a, b, c, d])
@@ -18,6 +21,18 @@ pub fn with_key<R>(address: Option<IpAddr>, read: impl FnOnce(&[u8]) -> R) -> R 
             read(&key)
         }
     }
+}
+
+/// The key of the first address after a network. After the last address, it is in no network.
+pub fn first_after(network: &Range) -> Vec<u8> {
+    let mut key = network.end[..network.start.len()].to_vec();
+    for byte in key.iter_mut().rev() {
+        *byte = byte.wrapping_add(1);
+        if *byte != 0 {
+            break;
+        }
+    }
+    key
 }
 
 /// Parses a network in CIDR notation, or a single address.

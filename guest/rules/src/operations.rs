@@ -4,6 +4,14 @@ use crate::document::{Result, Value};
 use headwater_policy_sdk::v3::Operation;
 
 pub const NAMES: [&str; 6] = ["create", "append", "read", "tail", "inspect", "delete"];
+pub const ALL: [Operation; 6] = [
+    Operation::Create,
+    Operation::Append,
+    Operation::Read,
+    Operation::Tail,
+    Operation::Inspect,
+    Operation::Delete,
+];
 
 /// The position of an operation in [`NAMES`].
 pub fn index(operation: Operation) -> usize {

@@ -6,15 +6,18 @@ use crate::prefix::{self, MAX_PREFIX};
 use crate::share::{self, Share};
 use crate::strategy::{self, Strategy};
 use crate::warnings::Placeholders;
-use crate::{fallback, pattern, ranges, selector};
+use crate::when::{self, Unmet};
+use crate::{fallback, pattern, ranges, same, selector};
 use headwater_policy_sdk::v3::draw::{Lot, hash};
-use headwater_policy_sdk::v3::{Candidate, Context, Inputs, NodeId, Subject, Trigger, Verdict};
+use headwater_policy_sdk::v3::{Candidate, Context, Inputs, NodeId, StreamLabels, Subject, Trigger, Verdict};
 use std::borrow::Cow;
 use std::collections::BinaryHeap;
 
-const KEYS: [&str; 12] = [
+const KEYS: [&str; 14] = [
     "prefix",
     "pattern",
+    "when",
+    "same",
     "require",
     "exclude",
     "share",
@@ -32,11 +35,14 @@ const MAX_PATTERNS: usize = 32;
 const MAX_PATH: usize = 3 * MAX_PREFIX;
 
 // The fields of the table.
-/// A map from paths to the numbers of rules with a `prefix`.
+/// A map from paths to the number of the first rule with a `prefix` to try.
 const PREFIXES: usize = 0;
 const RULES: usize = 1;
 /// The numbers of rules with a `pattern`, by descending rank.
 const PATTERNS: usize = 2;
+/// For each rule with a `prefix`, the number of the one to try after it, if there is one.
+const NEXT: usize = 3;
+const CONDITIONS: usize = 4;
 
 // The fields of a compiled rule.
 const PATH: usize = 0;
@@ -54,21 +60,26 @@ const SEGMENTS: usize = 8;
 /// A `prefer` that is a list.
 const CHOICES: usize = 9;
 const SHARE: usize = 10;
+pub const WHEN: usize = 11;
+/// A list of keys.
+pub const SAME: usize = 12;
 
 pub fn compile(section: Option<Value>, placeholders: &mut Placeholders) -> Result<Vec<u8>> {
     let (mut paths, mut rules) = (Paths::default(), Vec::new());
+    let mut conditions = when::Index::default();
     for rule in document::rules(section, MAX_RULES)? {
-        let [prefix, pattern, require, exclude, share, prefer, nodes, together, last_step @ ..] =
+        let [prefix, pattern, when, same, require, exclude, share, prefer, nodes, together, last_step @ ..] =
             rule.fields(KEYS)?;
         let [choose, max_appends, max_streams, follow_writers] = last_step;
+        let entry = Entry { rule: rules.len(), has_when: when.is_some() };
         let (path, segments) = match (prefix, pattern) {
             (Some(prefix), None) => {
                 placeholders.check(prefix, "use `pattern` with * to match any segment");
-                (paths.add_prefix(prefix, rules.len())?, Vec::new())
+                (paths.add_prefix(prefix, entry)?, Vec::new())
             }
             (None, Some(pattern)) => {
                 placeholders.check(pattern, "use * to match any segment");
-                let path = paths.add_pattern(pattern, rules.len())?;
+                let path = paths.add_pattern(pattern, entry)?;
                 let segments = pattern::encode(&path);
                 (path, segments)
             }
@@ -90,145 +101,213 @@ pub fn compile(section: Option<Value>, placeholders: &mut Placeholders) -> Resul
             selector::compile(exclude)?,
             selector::compile(prefer.filter(|it| !it.is_list()))?,
             encode_number(nodes.into()),
-            compile_flag(together)?,
+            compile_together(together, entry)?,
             strategy::compile(strategy::Keys { choose, follow_writers, max_appends, max_streams })?,
             vec![lifts_require.into()],
             segments,
             fallback::compile(prefer.filter(|it| it.is_list()))?,
             share::compile(share)?,
+            conditions.add(when, entry.rule)?,
+            same::compile(same)?,
         ]);
         if let Some(share) = share {
-            check_share_size(share, Rule(List(&compiled)))?;
+            check_share_size(share, List(&compiled))?;
         }
         rules.push(compiled);
     }
-    // In sorted order, a longer prefix overwrites the shorter ones that contain it.
-    let prefixes = ranges::encode(&paths.prefixes, &|value, rule| *value = encode_number(rule));
-    let patterns: Vec<_> = paths.patterns.iter().map(|(_, rule)| encode_number(*rule)).collect();
-    Ok(list::encode(&[prefixes, list::encode(&rules), list::encode(&patterns)]))
+
+    let (prefixes, next) = paths.encode_prefixes(rules.len());
+    let patterns: Vec<_> = paths.patterns.iter().map(|(_, entry)| encode_number(entry.rule)).collect();
+    Ok(list::encode(&[prefixes, list::encode(&rules), list::encode(&patterns), next, conditions.encode()]))
 }
 
-/// The sorted paths of the rules so far, with their rule numbers.
+/// The sorted paths of the rules so far. The rules of one path are in the order of the file.
 #[derive(Default)]
 struct Paths {
-    prefixes: Vec<(ranges::Range, usize)>,
-    patterns: Vec<(Vec<u8>, usize)>,
+    prefixes: Vec<(ranges::Range, Entry)>,
+    patterns: Vec<(Vec<u8>, Entry)>,
+}
+
+#[derive(Clone, Copy)]
+struct Entry {
+    rule: usize,
+    has_when: bool,
 }
 
 impl Paths {
-    fn add_prefix(&mut self, value: Value, rule: usize) -> Result<Vec<u8>> {
+    fn add_prefix(&mut self, value: Value, entry: Entry) -> Result<Vec<u8>> {
         let range = prefix::parse(value)?;
-        let Err(position) = self.prefixes.binary_search_by(|(other, _)| other.start.cmp(&range.start)) else {
-            return Err(value.error("an earlier rule has the same prefix"));
-        };
+        let position = self.prefixes.partition_point(|(other, _)| other.start <= range.start);
+        if let Some((other, earlier)) = self.prefixes[..position].last()
+            && *other == range
+            && !earlier.has_when
+        {
+            return Err(repeated_path(value, entry));
+        }
+
         let path = range.start.clone();
-        self.prefixes.insert(position, (range, rule));
+        self.prefixes.insert(position, (range, entry));
         Ok(path)
     }
 
-    fn add_pattern(&mut self, value: Value, rule: usize) -> Result<Vec<u8>> {
+    fn add_pattern(&mut self, value: Value, entry: Entry) -> Result<Vec<u8>> {
         let path = pattern::parse(value)?;
-        if self.patterns.iter().any(|(other, _)| *other == path) {
-            return Err(value.error("an earlier rule has the same pattern"));
+        if self.patterns.iter().any(|(other, earlier)| *other == path && !earlier.has_when) {
+            return Err(repeated_path(value, entry));
         }
+
         pattern::check_count(value, self.patterns.len(), MAX_PATTERNS)?;
         let rank = pattern::rank(&path);
         let position = self.patterns.partition_point(|(other, _)| pattern::rank(other) >= rank);
-        self.patterns.insert(position, (path.clone(), rule));
+        self.patterns.insert(position, (path.clone(), entry));
         Ok(path)
+    }
+
+    /// The fields `PREFIXES` and `NEXT` of a table with this many rules.
+    fn encode_prefixes(&self, rules: usize) -> (Vec<u8>, Vec<u8>) {
+        let mut first_rules: Vec<(ranges::Range, usize)> = Vec::new();
+        let mut next = vec![Vec::new(); rules];
+        // The prefixes that contain the current one, each with its first rule.
+        let mut enclosing: Vec<(&ranges::Range, usize)> = Vec::new();
+
+        for siblings in self.prefixes.chunk_by(|(a, _), (b, _)| a == b) {
+            let (range, first) = &siblings[0];
+            while enclosing.last().is_some_and(|(outer, _)| !outer.contains(&range.start)) {
+                enclosing.pop();
+            }
+
+            let mut following = enclosing.last().map(|(_, rule)| *rule);
+            for (_, entry) in siblings.iter().rev() {
+                next[entry.rule] = following.map(encode_number).unwrap_or_default();
+                following = Some(entry.rule);
+            }
+            enclosing.push((range, first.rule));
+            first_rules.push((range.clone(), first.rule));
+        }
+
+        // In sorted order, a longer prefix overwrites the shorter ones that contain it.
+        (ranges::encode(&first_rules, &|value, rule| *value = encode_number(rule)), list::encode(&next))
     }
 }
 
+fn repeated_path(path: Value, entry: Entry) -> String {
+    let remedy = if entry.has_when { " and no `when`, so this one never applies; move it up" } else { "" };
+    path.error(&format!("an earlier rule has the same {}{remedy}", path.key))
+}
+
 /// `share` counts towards the limit of `prefer`, because a placement lacks the fuel for a fourth full selector.
-fn check_share_size(share: Value, rule: Rule) -> Result<()> {
-    let mut selectors = vec![rule.selector(PREFER)];
-    selectors.extend(rule.choices().iter().map(List));
-    selectors.extend(rule.share().map(|share| share.labels));
+fn check_share_size(share: Value, rule: List) -> Result<()> {
+    let mut selectors = vec![List(rule.get(PREFER))];
+    selectors.extend(List(rule.get(CHOICES)).iter().map(List));
+    selectors.extend(Share::decode(rule.get(SHARE)).map(|share| share.labels));
     let terms = selectors.into_iter().flat_map(List::iter);
     selector::check_size(share, terms).map_err(|error| error + ", counting those of `prefer`")
 }
 
-fn compile_flag(value: Option<Value>) -> Result<Vec<u8>> {
-    Ok(vec![value.map_or(Ok(false), Value::boolean)?.into()])
+fn compile_together(together: Option<Value>, entry: Entry) -> Result<Vec<u8>> {
+    let Some(together) = together else { return Ok(vec![0]) };
+    if entry.has_when {
+        return Err(together.must(
+            "not be used with `when`, because groups cannot depend on labels; set it in a rule without `when`, \
+             whose groups also hold under this one",
+        ));
+    }
+    Ok(vec![together.boolean()?.into()])
 }
 
 /// A compiled rule.
 #[derive(Clone, Copy)]
-pub struct Rule<'a>(List<'a>);
+pub struct Rule<'a> {
+    pub table: &'a [u8],
+    /// Its position in the file.
+    pub index: usize,
+    fields: List<'a>,
+}
 
-/// Rules are equal if they are the same entry of a table.
 impl PartialEq for Rule<'_> {
     fn eq(&self, other: &Self) -> bool {
-        std::ptr::eq(self.0.0, other.0.0)
+        self.index == other.index
     }
 }
 
 impl<'a> Rule<'a> {
     pub fn all(table: &'a [u8]) -> impl Iterator<Item = Self> {
-        List(List(table).get(RULES)).iter().map(|rule| Self(List(rule)))
+        (0..List(List(table).get(RULES)).len()).map(move |index| Self::at(table, index))
     }
 
-    fn at(table: &'a [u8], index: &[u8]) -> Self {
-        Self(List(List(List(table).get(RULES)).get(number(index))))
+    fn at(table: &'a [u8], index: usize) -> Self {
+        Self { table, index, fields: List(List(List(table).get(RULES)).get(index)) }
     }
 
-    /// Returns the rule for a name, whose normalized start is `path`.
-    pub fn find(table: &'a [u8], name: &str, path: &[u8]) -> Option<Self> {
-        match (Self::find_prefix(table, path), Self::find_pattern(table, name)) {
+    /// The rule with an encoded number, unless that is empty.
+    fn numbered(table: &'a [u8], index: &[u8]) -> Option<Self> {
+        if index.is_empty() { None } else { Some(Self::at(table, number(index))) }
+    }
+
+    /// Returns the rule for a stream with these labels. `path` is the normalized start of its name.
+    pub fn find(table: &'a [u8], name: &str, path: &[u8], labels: &StreamLabels) -> Option<Self> {
+        let unmet = Unmet::by(labels, List(table).get(CONDITIONS));
+        match (Self::find_prefix(table, path, &unmet), Self::find_pattern(table, name, &unmet)) {
             (Some(a), Some(b)) => Some(if pattern::rank(a.path()) > pattern::rank(b.path()) { a } else { b }),
             (a, b) => a.or(b),
         }
     }
 
-    /// Returns the rule with the longest literal prefix of a normalized path.
-    pub fn find_prefix(table: &'a [u8], path: &[u8]) -> Option<Self> {
-        match ranges::get(List(table).get(PREFIXES), path) {
-            [] => None,
-            index => Some(Self::at(table, index)),
+    fn find_prefix(table: &'a [u8], path: &[u8], unmet: &Unmet) -> Option<Self> {
+        let mut rule = Self::numbered(table, ranges::get(List(table).get(PREFIXES), path))?;
+        while unmet.contains(rule.index) {
+            rule = rule.next()?;
         }
+        Some(rule)
     }
 
-    fn find_pattern(table: &'a [u8], name: &str) -> Option<Self> {
+    fn find_pattern(table: &'a [u8], name: &str, unmet: &Unmet) -> Option<Self> {
         let patterns = List(List(table).get(PATTERNS));
         if patterns.len() == 0 {
             return None;
         }
         let name = pattern::split_name(name);
-        let mut rules = patterns.iter().map(|index| Self::at(table, index));
-        rules.find(|rule| pattern::matches_name(List(rule.0.get(SEGMENTS)), &name))
+        let mut rules = patterns.iter().map(|index| Self::at(table, number(index)));
+        rules
+            .find(|rule| !unmet.contains(rule.index) && pattern::matches_name(rule.selector(SEGMENTS), &name))
+    }
+
+    /// The next rule with its prefix, or else the first one with the next shorter prefix.
+    pub fn next(self) -> Option<Self> {
+        Self::numbered(self.table, List(List(self.table).get(NEXT)).get(self.index))
     }
 
     /// The normalized prefix or pattern.
     pub fn path(self) -> &'a [u8] {
-        self.0.get(PATH)
+        self.fields.get(PATH)
     }
 
     pub fn is_pattern(self) -> bool {
-        !self.0.get(SEGMENTS).is_empty()
+        !self.fields.get(SEGMENTS).is_empty()
     }
 
     pub fn has(self, flag: usize) -> bool {
-        self.0.get(flag) == [1]
+        self.fields.get(flag) == [1]
     }
 
     pub fn selector(self, field: usize) -> List<'a> {
-        List(self.0.get(field))
+        List(self.fields.get(field))
     }
 
     pub fn choices(self) -> List<'a> {
-        List(self.0.get(CHOICES))
+        List(self.fields.get(CHOICES))
     }
 
     pub fn share(self) -> Option<Share<'a>> {
-        Share::decode(self.0.get(SHARE))
+        Share::decode(self.fields.get(SHARE))
     }
 
     fn strategy(self) -> Strategy<'a> {
-        Strategy(self.0.get(STRATEGY))
+        Strategy(self.fields.get(STRATEGY))
     }
 
     fn nodes_per_tenant(self) -> usize {
-        number(self.0.get(NODES_PER_TENANT))
+        number(self.fields.get(NODES_PER_TENANT))
     }
 
     pub fn permits(self, node: &Candidate) -> bool {
@@ -241,7 +320,12 @@ impl<'a> Rule<'a> {
     }
 
     pub fn name(self) -> String {
-        format!("rule \"{}\"", String::from_utf8_lossy(self.path()))
+        let mut name = format!("rule \"{}\"", String::from_utf8_lossy(self.path()));
+        if self.selector(WHEN).len() > 0 {
+            name += " for ";
+            name += &selector::describe(self.selector(WHEN));
+        }
+        name
     }
 
     /// Names the rule and its constraints.
@@ -284,9 +368,27 @@ pub fn inputs(table: &[u8]) -> Inputs {
     Inputs::new(traffic, groups)
 }
 
+pub fn label_keys(table: &[u8]) -> Vec<String> {
+    let mut keys = when::keys(List(table).get(CONDITIONS));
+    for same in Rule::all(table).map(|rule| rule.selector(SAME)) {
+        for key in (0..same.len()).map(|index| same.text(index)) {
+            if !keys.iter().any(|known| known == key) {
+                keys.push(key.to_owned());
+            }
+        }
+    }
+    keys
+}
+
+/// The position in the file of the rule for a stream.
+pub fn rule_index(table: &[u8], name: &str, labels: &StreamLabels) -> Option<usize> {
+    Some(Rule::find(table, name, &prefix::normalize(name, MAX_PATH), labels)?.index)
+}
+
+/// Groups do not depend on labels, so they are those of the rules without `when`.
 pub fn group<'a>(table: &[u8], name: &'a str) -> Option<&'a str> {
     let path = prefix::normalize(name, MAX_PATH);
-    group_under(Rule::find(table, name, &path)?, name, &path)
+    group_under(Rule::find(table, name, &path, &StreamLabels::default())?, name, &path)
 }
 
 /// The group of a name that `rule` matches, and whose normalized start is `path`.
@@ -306,13 +408,37 @@ fn group_under<'a>(rule: Rule, name: &'a str, path: &[u8]) -> Option<&'a str> {
     (!rest.is_empty()).then(|| &name[..start + next_slash(&name[start..], before)])
 }
 
-pub fn decide(table: &[u8], subject: &Subject, candidates: &[Candidate], context: &Context) -> Verdict {
+pub fn decide(
+    table: &[u8],
+    subject: &Subject,
+    labels: &StreamLabels,
+    candidates: &[Candidate],
+    context: &Context,
+) -> Verdict {
     let path = prefix::normalize(&subject.name, MAX_PATH);
     let mut nodes: Vec<_> = candidates.iter().collect();
-    let Some(rule) = Rule::find(table, &subject.name, &path) else {
+    let Some(rule) = Rule::find(table, &subject.name, &path, labels) else {
         return verdict(Strategy::default().choose(subject, &nodes, context), "no rule matches".into());
     };
     let mut reason = rule.describe();
+
+    if rule.selector(SAME).len() > 0 {
+        let same = match same::selector(rule.selector(SAME), labels) {
+            Ok(same) => same,
+            Err(key) => {
+                return Verdict::refuse(format!(
+                    "{} needs the label {key}, which the stream lacks",
+                    rule.name()
+                ));
+            }
+        };
+        reason += if rule.has_constraints() { ", and needs the stream's " } else { " needs the stream's " };
+        reason += &selector::describe(List(&same));
+        nodes.retain(|node| selector::matches(List(&same), node));
+        if nodes.is_empty() {
+            return refuse(subject, candidates, &reason);
+        }
+    }
 
     if rule.has_constraints() {
         nodes.retain(|node| rule.permits(node));
@@ -380,7 +506,9 @@ fn share_key<'a>(rule: Rule, name: &'a str, path: &'a [u8]) -> Cow<'a, str> {
     if rule.nodes_per_tenant() > 0 {
         return String::from_utf8_lossy(rule.tenant(path));
     }
-    group_under(rule, name, path).unwrap_or(name).into()
+    let has_when = rule.selector(WHEN).len() > 0;
+    let group = if has_when { group(rule.table, name) } else { group_under(rule, name, path) };
+    group.unwrap_or(name).into()
 }
 
 /// Keeps the nodes with the highest score, and returns that score.

@@ -1,14 +1,17 @@
-//! `[[route]]` rules. Three maps give the rules that match a client, a path and an operation, as bit sets. The
-//! first rule in all of them applies, unless it has a pattern that the path does not match.
+//! `[[route]]` rules. Four indexes give the rules that match a client, a path, an operation and a stream's labels,
+//! as bit sets. The first rule in all of them applies, unless it has a pattern that the path does not match.
 
 use crate::document::{self, Result, Value};
 use crate::list::{self, List, encode_number, number};
 use crate::warnings::Placeholders;
-use crate::{network, operations, pattern, prefix, ranges};
-use headwater_policy_sdk::v3::{Decision, NodeId, Operation, Ownership, Request, RequestFields, Status};
+use crate::when::{self, Unmet};
+use crate::{bits, network, operations, pattern, prefix, ranges};
+use headwater_policy_sdk::v3::{
+    Decision, NodeId, Operation, Ownership, Request, RequestFields, Status, StreamLabels,
+};
 
-const KEYS: [&str; 8] =
-    ["clients", "prefix", "pattern", "operations", "action", "address", "status", "reason"];
+const KEYS: [&str; 9] =
+    ["clients", "prefix", "pattern", "operations", "when", "action", "address", "status", "reason"];
 
 // These bound the size of the table.
 const MAX_RULES: usize = 256;
@@ -27,6 +30,8 @@ const LONGEST_PREFIX: usize = 3;
 /// The encoded pattern of each rule. Empty for a rule without one.
 const PATTERNS: usize = 4;
 const OPERATIONS: usize = 5;
+const CONDITIONS: usize = 6;
+const NETWORK_COUNT: usize = 7;
 
 // An action is one of these bytes, followed by an address name or a reason.
 const REDIRECT: u8 = 0;
@@ -43,8 +48,9 @@ pub fn compile(section: Option<Value>, placeholders: &mut Placeholders) -> Resul
     let mut exhausted = operations::NAMES.map(|_| false);
     let mut exhaustive = false;
     let mut patterns: Vec<Vec<u8>> = Vec::new();
+    let mut conditions = when::Index::default();
     for (index, rule) in document::rules(section, MAX_RULES)?.into_iter().enumerate() {
-        let [clients, prefix, pattern, operations, action @ ..] = rule.fields(KEYS)?;
+        let [clients, prefix, pattern, operations, when, action @ ..] = rule.fields(KEYS)?;
         if exhaustive {
             return Err(
                 rule.error("unreachable rule: the previous one matches every request, so put that last")
@@ -82,10 +88,11 @@ pub fn compile(section: Option<Value>, placeholders: &mut Placeholders) -> Resul
             }
             (Some(_), Some(pattern)) => return Err(pattern.must("not be used with `prefix`")),
         };
-        let is_global = clients.is_none() && pattern.is_none() && paths.start.len() <= 1;
+        conditions.add(when, index)?;
+        let is_global = clients.is_none() && when.is_none() && pattern.is_none() && paths.start.len() <= 1;
         exhaustive = is_global && operations.is_none();
         for operation in selected {
-            add(&mut by_operation[operation], index);
+            bits::add(&mut by_operation[operation], index);
             exhausted[operation] |= is_global;
         }
         patterns.push(segments);
@@ -94,21 +101,15 @@ pub fn compile(section: Option<Value>, placeholders: &mut Placeholders) -> Resul
         actions.push(compile_action(action)?);
     }
     Ok(list::encode(&[
-        ranges::encode(&networks, &add),
-        ranges::encode(&prefixes, &add),
+        ranges::encode(&networks, &bits::add),
+        ranges::encode(&prefixes, &bits::add),
         list::encode(&actions),
         encode_number(longest),
         list::encode(&patterns),
         list::encode(&by_operation),
+        conditions.encode(),
+        encode_number(network_count),
     ]))
-}
-
-/// Adds a rule to a bit set.
-fn add(set: &mut Vec<u8>, rule: usize) {
-    if set.len() <= rule / 8 {
-        set.resize(rule / 8 + 1, 0);
-    }
-    set[rule / 8] |= 1 << (rule % 8);
 }
 
 fn compile_action([action, address, status, reason]: [Option<Value>; 4]) -> Result<Vec<u8>> {
@@ -162,11 +163,18 @@ fn parse_reason(value: Value<'_>) -> Result<&str> {
 
 pub fn request_fields(table: &[u8]) -> RequestFields {
     let table = List(table);
+    let has_routes = List(table.get(ACTIONS)).len() > 0;
+    let has_conditions = List(table.get(CONDITIONS)).len() > 0;
     RequestFields {
         path: number(table.get(LONGEST_PREFIX)) > 0,
-        client: List(table.get(ACTIONS)).len() > 0,
+        // Routes ask for some part of the request, because only then does a failure refuse it.
+        client: number(table.get(NETWORK_COUNT)) > 0 || (has_routes && !has_conditions),
         ..RequestFields::default()
     }
+}
+
+pub fn label_keys(table: &[u8]) -> Vec<String> {
+    when::keys(List(table).get(CONDITIONS))
 }
 
 pub fn decide(
@@ -175,8 +183,15 @@ pub fn decide(
     operation: Operation,
     ownership: Ownership,
     request: &Request,
+    labels: &StreamLabels,
 ) -> Decision {
-    let action = find_action(List(table), operation, request).unwrap_or(&[REDIRECT]);
+    let path = &request.path;
+    let rule =
+        network::with_key(request.client, |client| find(table, &Query { operation, client, path, labels }));
+    let action = match rule {
+        Some(rule) => List(List(table).get(ACTIONS)).get(rule),
+        None => &[REDIRECT],
+    };
     let text = || str::from_utf8(&action[1..]).unwrap_or_default().to_owned();
     match action {
         [REDIRECT] => Decision::to_owner(here, ownership, Decision::Redirect),
@@ -188,20 +203,33 @@ pub fn decide(
     }
 }
 
-fn find_action<'a>(table: List<'a>, operation: Operation, request: &Request) -> Option<&'a [u8]> {
-    let by_client = network::with_key(request.client, |key| ranges::get(table.get(CLIENTS), key));
-    let path = prefix::normalize(&request.path, number(table.get(LONGEST_PREFIX)));
+/// What selects a route.
+pub struct Query<'a> {
+    pub operation: Operation,
+    /// See [`network::with_key`].
+    pub client: &'a [u8],
+    pub path: &'a str,
+    pub labels: &'a StreamLabels,
+}
+
+/// The number of the rule that applies.
+pub fn find(table: &[u8], query: &Query) -> Option<usize> {
+    let table = List(table);
+    let by_client = ranges::get(table.get(CLIENTS), query.client);
+    let path = prefix::normalize(query.path, number(table.get(LONGEST_PREFIX)));
     let by_path = ranges::get(table.get(PATHS), &path);
-    let by_operation = List(table.get(OPERATIONS)).get(operations::index(operation));
+    let by_operation = List(table.get(OPERATIONS)).get(operations::index(query.operation));
+    let unmet = Unmet::by(query.labels, table.get(CONDITIONS));
+
     let mut name = None;
     for (index, (clients, paths)) in by_client.iter().zip(by_path).enumerate() {
-        let mut matching = clients & paths & by_operation[index];
+        let mut matching = clients & paths & by_operation[index] & !unmet.byte(index);
         while matching != 0 {
             let rule = index * 8 + matching.trailing_zeros() as usize;
             let segments = List(table.get(PATTERNS)).get(rule);
-            let split = || pattern::split_name(&request.path);
+            let split = || pattern::split_name(query.path);
             if segments.is_empty() || pattern::matches_name(List(segments), name.get_or_insert_with(split)) {
-                return Some(List(table.get(ACTIONS)).get(rule));
+                return Some(rule);
             }
             // Clears the lowest bit.
             matching &= matching - 1;

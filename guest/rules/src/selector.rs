@@ -2,7 +2,7 @@
 
 use crate::document::{Result, Value};
 use crate::list::{self, List};
-use headwater_policy_sdk::v3::Candidate;
+use headwater_policy_sdk::v3::{Candidate, StreamLabels};
 
 // These bound the fuel per candidate.
 const MAX_LABELS: usize = 8;
@@ -63,32 +63,41 @@ pub fn score(selector: List, node: &Candidate) -> usize {
     score
 }
 
+pub fn value_of<'a>(labels: &'a StreamLabels, key: &[u8]) -> Option<&'a str> {
+    labels.iter().find(|(own, _)| equal(own.as_bytes(), key)).map(|(_, value)| value)
+}
+
 /// Labels tend to differ at their end.
 #[inline(always)]
 fn equal(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && a.last() == b.last() && a == b
 }
 
-/// Describes the terms of `selector` whose labels `other` does not mention, if there are any.
-pub fn missing(selector: List, other: List) -> Option<String> {
-    let is_missing = |term: &&[u8]| other.iter().all(|it| List(it).get(0) != List(term).get(0));
-    let terms: Vec<_> = selector.iter().filter(is_missing).map(<[u8]>::to_vec).collect();
-    (!terms.is_empty()).then(|| describe(List(&list::encode(&terms))))
-}
-
 /// Formats a selector like `kind=gpu, zone=a|b`.
 pub fn describe(selector: List) -> String {
     let mut text = String::new();
     for term in selector.iter().map(List) {
-        for index in 0..term.len() {
-            text += match index {
-                0 if text.is_empty() => "",
-                0 => ", ",
-                1 => "=",
-                _ => "|",
-            };
-            text += term.text(index);
+        if !text.is_empty() {
+            text += ", ";
         }
+        add_term(&mut text, term);
     }
     text
+}
+
+pub fn describe_term(term: List) -> String {
+    let mut text = String::new();
+    add_term(&mut text, term);
+    text
+}
+
+fn add_term(text: &mut String, term: List) {
+    for index in 0..term.len() {
+        *text += match index {
+            0 => "",
+            1 => "=",
+            _ => "|",
+        };
+        *text += term.text(index);
+    }
 }

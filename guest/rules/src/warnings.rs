@@ -1,11 +1,12 @@
 //! Finds rules that are valid but probably mistakes.
 
 use crate::document::Value;
-use crate::list::{self, List};
-use crate::place::{EXCLUDE, LIFTS_REQUIRE, PREFER, REQUIRE, Rule};
+use crate::list::{self, List, encode_number, number};
+use crate::place::{EXCLUDE, PREFER, REQUIRE, Rule, SAME};
 use crate::share::Share;
-use crate::{pattern, selector};
+use crate::{place_checks, selector};
 use headwater_policy_sdk::v3::Candidate;
+use headwater_policy_sdk::v3::report::Finding;
 
 /// The host's limit.
 const MAX_WARNINGS: usize = 20;
@@ -21,7 +22,7 @@ impl Placeholders {
         {
             let message =
                 format!("\"{segment}\" in `{}` is literal text, not a placeholder; {remedy}", path.key);
-            self.0.push(path.error(&message).into());
+            self.0.push(list::encode(&[encode_number(path.line()), message.into()]));
         }
     }
 
@@ -30,24 +31,26 @@ impl Placeholders {
     }
 }
 
+/// Decodes the result of [`Placeholders::encode`].
+pub fn placeholders(encoded: &[u8]) -> impl Iterator<Item = Finding> {
+    let decode =
+        |fields: List| Finding { line: number(fields.get(0)) as u32, message: fields.text(1).to_owned() };
+    List(encoded).iter().map(List).map(decode)
+}
+
 fn is_placeholder(segment: &str) -> bool {
     let bytes = segment.as_bytes();
     matches!(bytes, [b':', _, ..] | [b'[', .., b']']) || bytes.iter().any(|byte| matches!(byte, b'{' | b'<'))
 }
 
-/// Without nodes, as in `policy check`, returns only the warnings about the file itself.
-pub fn all(table: &[u8], placeholders: List, nodes: &[Candidate]) -> Vec<String> {
-    let mut ranked: Vec<Ranked> = Vec::new();
-    for rule in Rule::all(table).map(Ranked::new) {
-        ranked.insert(ranked.partition_point(|other| other.rank >= rule.rank), rule);
+/// Without nodes, returns only the warnings about the file itself.
+pub fn all(table: &[u8], encoded_placeholders: &[u8], nodes: &[Candidate]) -> Vec<String> {
+    let mut warnings = if nodes.is_empty() { Vec::new() } else { about_nodes(table, nodes) };
+    for Finding { line, message } in placeholders(encoded_placeholders) {
+        warnings.push(format!("line {line}: {message}"));
     }
-    let labels = Labels::of(nodes);
-    let about_nodes =
-        Rule::all(table).filter(|_| !nodes.is_empty()).flat_map(|rule| check(rule, nodes, &labels));
-    let placeholders = (0..placeholders.len()).map(|index| placeholders.text(index).to_owned());
-    let dropped = ranked.iter().rev().filter_map(|rule| dropped_require(table, rule, &ranked));
-    let mut warnings: Vec<_> =
-        about_nodes.chain(placeholders).chain(dropped).take(MAX_WARNINGS + 1).collect();
+    warnings.extend(place_checks::dropped_requirements(table).into_iter().map(|(_, message)| message));
+
     if warnings.len() > MAX_WARNINGS {
         warnings.truncate(MAX_WARNINGS - 1);
         warnings.push("there are more warnings; correct these to see them".to_owned());
@@ -55,7 +58,37 @@ pub fn all(table: &[u8], placeholders: List, nodes: &[Candidate]) -> Vec<String>
     warnings
 }
 
-/// Compares a rule with the nodes.
+/// A warning that some rules share.
+struct Shared<'a> {
+    first: Rule<'a>,
+    /// What follows a rule's name.
+    text: String,
+    others: usize,
+}
+
+/// Warns once for all rules with the same problem, because one wrong label of a node can affect them all.
+fn about_nodes(table: &[u8], nodes: &[Candidate]) -> Vec<String> {
+    let labels = Labels::of(nodes);
+    let mut found: Vec<Shared> = Vec::new();
+    for rule in Rule::all(table) {
+        for warning in check(rule, nodes, &labels) {
+            let text = &warning[rule.name().len()..];
+            if let Some(shared) = found.iter_mut().find(|shared| shared.text == text) {
+                shared.others += usize::from(shared.first != rule);
+            } else if found.len() <= MAX_WARNINGS {
+                found.push(Shared { first: rule, text: text.to_owned(), others: 0 });
+            }
+        }
+    }
+
+    let describe = |Shared { first, text, others }| match others {
+        0 => format!("{}{text}", first.name()),
+        _ => format!("{} (like {others} more){text}", first.name()),
+    };
+    found.into_iter().map(describe).collect()
+}
+
+/// Compares a rule with the nodes. Each warning starts with the rule's name.
 fn check(rule: Rule, nodes: &[Candidate], labels: &Labels) -> Vec<String> {
     let mut warnings = Vec::new();
     let unmet = unmet_selector(rule, nodes);
@@ -75,6 +108,12 @@ fn check(rule: Rule, nodes: &[Candidate], labels: &Labels) -> Vec<String> {
             continue;
         }
         warnings.extend(unknown_labels(rule, verb, terms, labels));
+    }
+    for key in rule.selector(SAME).iter().map(String::from_utf8_lossy) {
+        if !labels.has_key(&key) {
+            warnings
+                .push(format!("{} needs the same {key}, a label which no available node has", rule.name()));
+        }
     }
     // A selector's combination of labels is checked only if no other warning explains why it matches nothing.
     let has_nodes = unmet != Some(REQUIRE);
@@ -155,10 +194,14 @@ impl<'a> Labels<'a> {
         Self(labels)
     }
 
+    fn has_key(&self, key: &str) -> bool {
+        self.0.binary_search_by(|(known, _)| (*known).cmp(key)).is_ok()
+    }
+
     /// Describes the key of a selector's term if no node has it, and otherwise each value that no node has.
     fn unknown(&self, term: List) -> Vec<String> {
         let key = term.text(0);
-        if self.0.binary_search_by(|(known, _)| (*known).cmp(key)).is_err() {
+        if !self.has_key(key) {
             return vec![format!("the label {key}")];
         }
         let values = (1..term.len()).map(|index| term.text(index));
@@ -166,57 +209,4 @@ impl<'a> Labels<'a> {
             values.filter(|value| self.0.binary_search_by(|known| known.cmp(&(key, value))).is_err());
         unknown.map(|value| format!("{key}={value}")).collect()
     }
-}
-
-/// A rule, decoded once for comparison with all others.
-struct Ranked<'a> {
-    rule: Rule<'a>,
-    rank: usize,
-    is_pattern: bool,
-    segments: Vec<&'a [u8]>,
-}
-
-impl<'a> Ranked<'a> {
-    fn new(rule: Rule<'a>) -> Self {
-        let path = rule.path();
-        Self {
-            rule,
-            rank: pattern::rank(path),
-            is_pattern: rule.is_pattern(),
-            segments: pattern::segments(path),
-        }
-    }
-}
-
-/// Warns if `child` takes streams from a rule that requires a label which `child` does not mention.
-fn dropped_require(table: &[u8], child: &Ranked, ranked: &[Ranked]) -> Option<String> {
-    if child.rule.has(LIFTS_REQUIRE) {
-        return None;
-    }
-    let path = child.rule.path();
-    // Comparing all pairs of prefixes would take too much fuel.
-    let enclosing = Rule::find_prefix(table, &path[..path.len() - 1]);
-    for parent in &ranked[ranked.partition_point(|other| other.rank >= child.rank)..] {
-        if !child.is_pattern && !parent.is_pattern && enclosing != Some(parent.rule) {
-            continue;
-        }
-        let Some(shared) = pattern::intersect(&child.segments, &parent.segments) else { continue };
-        let is_inside = shared == path;
-        if let Some(labels) = selector::missing(parent.rule.selector(REQUIRE), child.rule.selector(REQUIRE)) {
-            let name = String::from_utf8_lossy(&shared);
-            if !is_inside && Rule::find(table, &name, &shared) != Some(child.rule) {
-                continue;
-            }
-            let remedy = match is_inside || pattern::has_partial_star(&shared) {
-                true => "rules inherit nothing, so repeat it in `require`".to_owned(),
-                false => format!("add a rule for \"{name}\" that repeats it"),
-            };
-            let (child, parent) = (child.rule.name(), parent.rule.name());
-            return Some(format!("{child} drops {labels}, which {parent} requires; {remedy}"));
-        }
-        if is_inside {
-            break;
-        }
-    }
-    None
 }

@@ -5,7 +5,7 @@ use headwater_node_admin_api::routes::{
 };
 use headwater_node_metadata::{NodeId, View};
 use headwater_node_peer::PerNode;
-use headwater_node_policy::rules::RouteCoverage;
+use headwater_node_policy::report::{Report, ReportError, RouteCoverage};
 use headwater_node_policy::{
     Action, ClassDecision, ClassKey, ClassReport, Policies, RequestClass, RouteVerdict,
 };
@@ -19,7 +19,7 @@ use std::time::Duration;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const MAX_REJECTED: usize = 3;
 
-/// The decisions in `reports`, with the routes that made them if the active policy is `rules`.
+/// The decisions in `reports`, with the routes that made them if the active policy reports its routes.
 pub fn combine(policies: &Policies, view: &View, reports: &PerNode<ClassReport>) -> PolicyRoutes {
     let mut caveats = caveats(view, reports);
     for (node, report) in reports {
@@ -30,7 +30,7 @@ pub fn combine(policies: &Policies, view: &View, reports: &PerNode<ClassReport>)
 
     let mut coverage = route_coverage(policies, view).unwrap_or_else(|error| {
         caveats.push(format!("cannot tell which routes apply: {error}"));
-        None
+        RouteCoverage::new(Report::default())
     });
 
     let mut rows = BTreeMap::new();
@@ -38,17 +38,15 @@ pub fn combine(policies: &Policies, view: &View, reports: &PerNode<ClassReport>)
         let Ok(report) = report else { continue };
         for class in &report.classes {
             let is_merged = class.key.is_merged();
-            if is_merged
-                && let Some(coverage) = &mut coverage
-                && let Some(first) = class.decisions.first()
-            {
+            if is_merged && let Some(first) = class.decisions.first() {
                 coverage.add_merged(&class.key, &first.example);
             }
 
             // The sampled requests of a merged class are in the counts of its other decisions.
             for decision in class.decisions.iter().filter(|decision| !is_merged || decision.count > 0) {
                 let mut row = describe(*node, report, &class.key, decision);
-                let line = coverage.as_mut().and_then(|coverage| coverage.add(&decision.example));
+                let example = decision.example.with_labels(view.stream_labels(decision.example.path()));
+                let line = coverage.add(&example, decision.verdict.is_rejection());
                 row.rule_line = line.filter(|_| row.current).map(|line| line as u64);
                 if is_merged && decision.verdict.is_rejection() {
                     row.rejected = rejected_examples(class, &decision.verdict);
@@ -66,7 +64,7 @@ pub fn combine(policies: &Policies, view: &View, reports: &PerNode<ClassReport>)
     let mut decisions = Vec::from_iter(rows.into_values());
     decisions.sort_by_key(|row| (row.action != RouteAction::Reject, !row.current, Reverse(row.count)));
 
-    let unreached = coverage.iter().flat_map(RouteCoverage::unreached);
+    let unreached = coverage.unreached().into_iter();
     let unmatched_rules =
         unreached.map(|rule| UnmatchedRule { line: rule.line as u64, path: rule.path }).collect();
     PolicyRoutes { total: decisions.len() as u64, decisions, unmatched_rules, caveats }
@@ -81,7 +79,8 @@ pub fn keep_rejections_of(policies: &Policies, view: &View, name: &str, reports:
         let Ok(report) = report else { continue };
         for class in report.classes.iter_mut().filter(|class| class.key.is_merged()) {
             class.decisions.retain(|ClassDecision { verdict, example, .. }| {
-                let request = example.with_target(name, example.client());
+                let request =
+                    example.with_target(name, example.client()).with_labels(view.stream_labels(name));
                 let action = replay.as_ref().and_then(|replay| replay.route(*node, &request, |_| true).ok());
                 example.path() == name || action.map(verdict_of).as_ref() == Some(verdict)
             });
@@ -123,15 +122,8 @@ pub fn caveats(view: &View, reports: &PerNode<ClassReport>) -> Vec<String> {
     caveats
 }
 
-fn route_coverage(policies: &Policies, view: &View) -> Result<Option<RouteCoverage>, String> {
-    let digest = view.active_policy().policy;
-    let config = &view.policy_settings().config;
-    if config.text().is_empty() {
-        return Ok(None);
-    }
-
-    let trial = policies.trial(digest, config).map_err(|error| error.to_string())?;
-    RouteCoverage::new(&trial, config).map_err(|error| error.to_string())
+fn route_coverage(policies: &Policies, view: &View) -> Result<RouteCoverage, ReportError> {
+    policies.report(view.active_policy().policy, &view.policy_settings().config).map(RouteCoverage::new)
 }
 
 fn describe(node: NodeId, report: &ClassReport, key: &ClassKey, decision: &ClassDecision) -> RouteDecision {

@@ -93,9 +93,11 @@ fn largest_rules_fit_the_fuel_limit() {
         );
 
         let suite = Suite::parse(&text).unwrap();
-        for outcome in suite.run(&rules.configured(&suite.config()).unwrap()).unwrap() {
+        let configured = rules.configured(&suite.config()).unwrap();
+        for outcome in suite.run(&configured).unwrap() {
             assert!(outcome.passed(), "{}: {:?}", outcome.name, outcome.lines);
         }
+        assert_eq!(configured.report(&suite.config()).warnings, [""; 0]);
     }
 }
 
@@ -119,7 +121,10 @@ fn largest_patterns_fit_the_fuel_limit() {
     // Every pattern overlaps every prefix.
     let prefixes = (0..992).map(|n| rule("prefix", format!("/tenants/{n}/a/b/c/d/"), "require.a='b'"));
     let config = String::from_iter(patterns("require.a='b'").chain(prefixes));
-    assert_eq!(rules.configured(&Config::new(config.as_str())).unwrap().warnings(&[]), [""; 0]);
+    let config = Config::new(config.as_str());
+    let overlapping = rules.configured(&config).unwrap();
+    assert_eq!(overlapping.warnings(&[]), [""; 0]);
+    assert_eq!(overlapping.report(&config).placements.len(), 1024);
 }
 
 /// Otherwise a client could evade a rejection with a path that makes the policy fail.
@@ -145,6 +150,39 @@ fn the_costliest_route_fits_the_fuel_limit() {
     let outcome =
         Suite::parse(&case).unwrap().run(&policy("rules").configured(&config).unwrap()).unwrap().remove(0);
     assert!(outcome.passed(), "{:?}", outcome.lines);
+}
+
+/// Otherwise a tenant's labels could make the policy fail.
+#[test]
+fn the_costliest_conditions_fit_the_fuel_limit() {
+    let key = |n: usize| format!("{}{n}k", "k".repeat(61));
+    let value = |n: usize| format!("{}{n:03}v", "v".repeat(124));
+    let table = |keys: usize, value: &str| String::from_iter((0..keys).map(|n| format!("{}='{value}',", key(n))));
+    let same = Vec::from_iter((0..4).map(key));
+
+    // The stream meets only the last condition of each kind.
+    let mut config = String::new();
+    for n in 0..127 {
+        config += &format!("[[place]]\nprefix='/t/'\nwhen.{}='{}'\n", key(n % 8), value(n));
+        config += &format!("[[route]]\nwhen.{}='{}'\n", key(n % 8), value(n));
+    }
+    let labels = table(8, &value(999));
+    config += &format!("[[place]]\nprefix='/t/'\nwhen={{{labels}}}\nsame={same:?}\n");
+    config += &format!("[[route]]\nwhen={{{labels}}}\naction='forward'\n");
+
+    let nodes = String::from_iter((1..=20).map(|id| format!("{{id={id},labels={{{labels}}}}},")));
+    let cases = format!(
+        "nodes=[{nodes}]\n\
+         [[place]]\nname='a'\nstream='/t/a'\nstream-labels={{{labels}}}\nexpect=1\n\
+         [[place]]\nname='b'\nstream='/t/a'\nstream-labels={{{labels}}}\nnodes=[{{id=2,labels={{{labels}}}}}]\nexpect=2\n\
+         [[route]]\nname='c'\nhere=1\noperation='read'\nownership.opened=2\nstream-labels={{{labels}}}\nexpect.forward=2"
+    );
+    let config = Config::new(config.as_str());
+    let rules = policy("rules").configured(&config).unwrap();
+    for outcome in Suite::parse(&cases).unwrap().run(&rules).unwrap() {
+        assert!(outcome.passed(), "{}: {:?}", outcome.name, outcome.lines);
+    }
+    assert_eq!(rules.report(&config).routes.len(), 128);
 }
 
 #[test]

@@ -1,9 +1,9 @@
-//! Makes up requests from the routes of `rules`, for what the recorded ones cannot show.
+//! Makes up requests from the routes that a policy reports, for what the recorded ones cannot show.
 
 use super::groups::{Effect, describe_operations, limit_lines};
 use super::recorded::Recorded;
-use headwater_node_metadata::{NodeId, View};
-use headwater_node_policy::rules::{RouteScope, route_scopes};
+use headwater_node_metadata::{NodeId, StreamLabels, View};
+use headwater_node_policy::report::RouteScope;
 use headwater_node_policy::{ClassKey, Policies, RouteVerdict, SampledRequest};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt::Display;
@@ -21,16 +21,15 @@ pub(super) struct MadeUp<'a> {
     is_part: bool,
 }
 
-/// The routes of the policy in `view`. Empty unless that is `rules`.
-pub(super) fn scopes(policies: &Policies, view: &View) -> Vec<RouteScope> {
-    let config = &view.policy_settings().config;
-    if config.text().is_empty() {
-        return Vec::new();
+/// The routes that the policy of `view` reports.
+pub(super) fn scopes(policies: &Policies, view: &View, gaps: &mut Vec<String>) -> Vec<RouteScope> {
+    match policies.report(view.active_policy().policy, &view.policy_settings().config) {
+        Ok(report) => report.scopes,
+        Err(error) => {
+            gaps.push(format!("no requests were made up from routes, because {error}"));
+            Vec::new()
+        }
     }
-
-    // A policy that does not run has no routes.
-    let trial = policies.trial(view.active_policy().policy, config);
-    trial.map(|trial| route_scopes(&trial, config)).unwrap_or_default()
 }
 
 /// A request for each route in each merged class that may have some, and those that the active routes reject.
@@ -46,7 +45,8 @@ pub(super) fn requests<'a>(
     let mut seen = HashSet::new();
     let merged = recorded.iter().filter(|it| it.class.is_merged());
     let examples = Vec::from_iter(merged.filter(|it| seen.insert((it.class, it.verdict.is_rejection()))));
-    for scope in next.iter().chain(active) {
+    // Labels are known for all streams, so the sample shows whom a condition on them affects.
+    for scope in next.iter().chain(active).filter(|scope| !scope.has_conditions()) {
         // An example that meets the conditions is tried anyway.
         for example in examples.iter().filter(|example| !scope.contains(example.request)) {
             let Some(request) = scope.within(example.class, example.request) else { continue };
@@ -84,14 +84,15 @@ fn rejected<'a>(
 
     // Another route may take a part of its requests, now or in the new policy.
     let mut seen = HashSet::new();
-    seen.extend(requests.iter().map(|it| ClassKey::of(&it.request)));
+    let key = |request: &SampledRequest| (ClassKey::of(request), request.labels().clone());
+    seen.extend(requests.iter().map(|it| key(&it.request)));
     for &scope in &rejecting {
         for request in active.iter().chain(next).flat_map(|other| scope.requests_at_edges_of(other)) {
             if requests.len() >= MAX_REQUESTS / 2 {
                 gaps.push("the routes overlap in too many ways to try them all".to_owned());
                 return requests;
             }
-            if seen.insert(ClassKey::of(&request)) {
+            if seen.insert(key(&request)) {
                 requests.push(made_up(scope, request, true));
             }
         }
@@ -123,13 +124,21 @@ struct Group {
 /// A line for each route and network, unless the rejected requests in `confirmed` show the same.
 pub(super) fn lines(suspicions: Vec<Suspicion<'_>>, confirmed: &[(Effect, &SampledRequest)]) -> Vec<String> {
     let mut groups = BTreeMap::new();
+    let mut whole_routes = BTreeSet::new();
     for Suspicion { effect, made_up: MadeUp { scope, request, is_part, .. }, reason } in suspicions {
         let operation = request.operation();
         let mut similar = confirmed.iter().filter(|it| it.0 == effect && it.1.operation() == operation);
         let is_confirmed = similar.any(|(_, request)| scope.contains(request));
 
-        let route = describe_target(&scope.path, scope.clients.as_ref());
-        let part = is_part.then(|| describe_target(request.path(), request.client()));
+        let labels = describe_labels(request.labels());
+        let mut route = describe_target(&scope.path, scope.clients.as_ref());
+        let mut part = None;
+        if is_part {
+            part = Some(describe_target(request.path(), request.client()) + &labels);
+        } else {
+            whole_routes.insert((effect.clone(), route.clone()));
+            route += &labels;
+        }
         let first = Group { operations: BTreeSet::new(), reason, is_confirmed };
         let group = groups.entry((effect, route, part)).or_insert(first);
         group.operations.insert(operation.as_str());
@@ -140,7 +149,7 @@ pub(super) fn lines(suspicions: Vec<Suspicion<'_>>, confirmed: &[(Effect, &Sampl
     for ((effect, route, part), group) in groups.iter().filter(|(_, group)| !group.is_confirmed) {
         let target = match part {
             None => route.clone(),
-            Some(_) if groups.contains_key(&(effect.clone(), route.clone(), None)) => continue,
+            Some(_) if whole_routes.contains(&(effect.clone(), route.clone())) => continue,
             Some(part) => format!("{part} (a part of {route})"),
         };
         let operations = describe_operations(&group.operations);
@@ -151,6 +160,11 @@ pub(super) fn lines(suspicions: Vec<Suspicion<'_>>, confirmed: &[(Effect, &Sampl
         lines.push(format!("{} {operations} {target}, {remark}: {}", effect.verb(), group.reason));
     }
     limit_lines(lines, "changes")
+}
+
+/// Follows a name in a report.
+pub(super) fn describe_labels(labels: &StreamLabels) -> String {
+    if labels.is_empty() { String::new() } else { format!(" labelled {labels}") }
 }
 
 /// Such as `` `/audit/` from 10.2.0.0/24``.

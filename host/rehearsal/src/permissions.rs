@@ -3,7 +3,7 @@
 use super::groups::describe_nodes;
 use super::sample::{self, Case};
 use super::situation::{Participants, SITUATIONS};
-use super::{Findings, hash};
+use super::{Findings, hash, labelled};
 use headwater_node_admin_api::rehearsal::RegressionKind;
 use headwater_node_admin_api::stream_groups::{self, StreamGroup};
 use headwater_node_metadata::decision::Decision;
@@ -42,7 +42,8 @@ pub fn lifted_constraints(
     let mut findings = Findings::default();
     let Some(proposer) = permissions.nodes.first().copied() else { return findings };
 
-    let cases = sample::to_compare(policies, before, after);
+    let mut cases = sample::to_compare(policies, before, after);
+    labelled::add_for_placement(policies, [before, after], &mut cases, &mut findings.gaps);
     findings.try_each(
         cases,
         |case| case.stream.name.clone(),
@@ -130,7 +131,7 @@ impl<'a> Permissions<'a> {
     }
 
     fn nodes_for(&self, case: &Case) -> BTreeSet<NodeId> {
-        let count = if case.is_configured { self.nodes.len() } else { NODES_PER_STREAM };
+        let count = if case.is_configured || case.is_labelled { self.nodes.len() } else { NODES_PER_STREAM };
         let first = hash(&case.stream.name) as usize % self.nodes.len().max(1);
         let sampled = self.nodes.iter().cycle().skip(first).take(count);
         sampled.chain(&self.relabelled).copied().collect()

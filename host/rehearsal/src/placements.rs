@@ -5,7 +5,7 @@ use super::outages::{OutageOptions, Outages, is_unchanged};
 use super::permissions::Permissions;
 use super::sample::{self, Case};
 use super::situation::{Participants, SITUATIONS, Situation};
-use super::{Findings, Harm, hash};
+use super::{Findings, Harm, hash, labelled};
 use headwater_node_admin_api::difference::DecisionChanges;
 use headwater_node_admin_api::rehearsal::{RegressionKind, SampleCursor};
 use headwater_node_admin_api::stream_groups::{self, StreamGroup};
@@ -32,7 +32,8 @@ pub fn placements(
         return findings;
     }
 
-    let cases = sample::to_compare(policies, active, next);
+    let mut cases = sample::to_compare(policies, active, next);
+    labelled::add_for_placement(policies, [active, next], &mut cases, &mut findings.gaps);
     findings.is_made_up = cases.iter().all(|case| case.is_made_up);
     let planner = Planner(policies);
     let mut outages = Outages::new(&planner, active, next, options, &cases);
@@ -46,6 +47,7 @@ pub fn placements(
 
     let compares = options.drain.is_none() && !is_unchanged(active, next);
     let rule_names = if compares { names_of_rules(policies, next) } else { BTreeSet::new() };
+    let label_keys = labelled::keys_of(policies, next).place;
     let mut moves = Moves::default();
     let permissions = Permissions::new(&planner, active, next);
     findings.try_each(cases, name, has_time, |findings, case| {
@@ -68,7 +70,12 @@ pub fn placements(
         }
 
         if let Some((situation, decision)) = regression {
-            let is_guess = case.is_made_up && !rule_names.contains(&*case.stream.name);
+            let is_expected = case.is_labelled || rule_names.contains(&*case.stream.name);
+            let lacks_labels = || {
+                let mut completed = labelled::completions(next, &case.stream.name, &label_keys);
+                completed.any(|view| first_node(&planner, &view, &case.stream, proposer).is_some())
+            };
+            let is_guess = case.is_made_up && (!is_expected || lacks_labels());
             add_regression(findings, &case, situation, &decision, is_guess);
         } else if let Some((lost, decision)) = outage {
             add_outage(findings, next, &case, &lost, &decision);
@@ -80,12 +87,11 @@ pub fn placements(
     Findings { outages, scenario, ..findings }
 }
 
-/// The made-up names for which the policy of `view` has a rule. Only `rules` is known to accept them.
+/// The made-up names for which the policy of `view` reports a rule. Any other may be one that it is meant to refuse.
 fn names_of_rules(policies: &Policies, view: &View) -> BTreeSet<String> {
-    let config = &view.policy_settings().config;
-    let trial = policies.trial(view.active_policy().policy, config);
-    let is_rules = trial.is_ok_and(|trial| trial.description().name == "rules");
-    sample::made_up_names(if is_rules { config.text() } else { "" })
+    let report = policies.report(view.active_policy().policy, &view.policy_settings().config);
+    let rules = report.unwrap_or_default().placements;
+    rules.iter().map(|rule| sample::made_up_name(&sample::example_prefix(&rule.path))).collect()
 }
 
 fn name(case: &Case) -> Arc<str> {
@@ -118,7 +124,7 @@ fn count_change(
     moves.add(name.clone(), now, node);
 }
 
-/// `is_guess` tells that the policy may never be asked for such a name, and so may refuse it.
+/// `is_guess` tells that the policy may never be asked for such a name with such labels, and so may refuse it.
 fn add_regression(
     findings: &mut Findings,
     case: &Case,

@@ -8,7 +8,7 @@ use super::router::{Change, Router, Routers};
 use super::sample::{self, Case};
 use super::senders::Senders;
 use super::stream_requests::{self, Difference};
-use super::{Findings, hash};
+use super::{Findings, hash, labelled};
 use headwater_node_admin_api::rehearsal::{RegressionKind, SampleCursor};
 use headwater_node_admin_api::stream_groups;
 use headwater_node_control::routes;
@@ -79,7 +79,8 @@ pub fn requests(
     }
 
     let compares = !is_unchanged(active, next);
-    let scopes = |view| if compares { made_up::scopes(policies, view) } else { Vec::new() };
+    let scopes =
+        |view| if compares { made_up::scopes(policies, view, &mut findings.gaps) } else { Vec::new() };
     let [active_scopes, next_scopes] = [active, next].map(scopes);
     let made_up = made_up::requests(&active_scopes, &next_scopes, &recorded, *here, &mut findings.gaps);
 
@@ -87,6 +88,10 @@ pub fn requests(
     let mut streams = if compares { sample::to_compare(policies, active, next) } else { Vec::new() };
     if !reads_requests {
         streams.truncate(STREAMS_WITHOUT_NAMES);
+    }
+    if compares {
+        let keys = Vec::from_iter(routers.replays().flat_map(RouteReplay::label_keys).cloned());
+        labelled::add([active, next], &keys, "routing", &mut streams, &mut findings.gaps);
     }
 
     let mut items = Vec::from_iter(recorded.into_iter().map(Item::Recorded));
@@ -104,7 +109,7 @@ pub fn requests(
             Item::Recorded(_) => findings.changes.unchanged += 1,
             Item::MadeUp(made_up) => report.try_made_up(&routers, made_up),
             Item::Stream(case) => {
-                let senders = senders.for_stream(&case.stream.name);
+                let senders = senders.for_stream(&case);
                 report.differences.extend(stream_requests::try_stream(&routers, *here, &case, senders));
             }
         }
@@ -121,7 +126,9 @@ impl Item<'_> {
                 let headers = Vec::from_iter(it.request.header_names());
                 hash((it.node.0, ClassKey::of(it.request), headers, it.rejection().map(ToString::to_string)))
             }
-            Item::MadeUp(it) => hash((ClassKey::of(&it.request), it.verdict.is_rejection())),
+            Item::MadeUp(it) => {
+                hash((ClassKey::of(&it.request), it.request.labels(), it.verdict.is_rejection()))
+            }
             Item::Stream(case) => hash(&case.stream.name),
         }
     }
@@ -207,7 +214,8 @@ impl<'a> Report<'a> {
             self.differences.into_iter().partition(|it| it.effect == Effect::Admits);
 
         for Suspicion { made_up, reason, .. } in &lifted_routes {
-            findings.add(RegressionKind::Admitted, made_up.request.to_string(), reason.clone());
+            let input = format!("{}{}", made_up.request, made_up::describe_labels(made_up.request.labels()));
+            findings.add(RegressionKind::Admitted, input, reason.clone());
         }
         for Difference { request, remark, reason, .. } in &lifts {
             let input = format!("{} {}{remark}", request.operation().as_str(), request.path());

@@ -4,7 +4,7 @@ use super::Harm;
 use super::groups::Effect;
 use headwater_node_admin_api::rehearsal::RegressionKind;
 use headwater_node_metadata::decision::OnFailure;
-use headwater_node_metadata::{Digest, NodeId, View};
+use headwater_node_metadata::{Digest, NodeId, StreamLabels, View};
 use headwater_node_policy::{
     Action, Decision, NotReady, Ownership, Policies, RouteReplay, RouteVerdict, SampledRequest, native_route,
 };
@@ -279,7 +279,15 @@ impl<'a> Router<'a> {
         // The owner may have left since, or be made up.
         let is_node =
             |node| self.view.node(node).is_some() || self.view.is_removed(node) || request.names_node(node);
-        Some(self.replay.as_ref()?.route(here, request, is_node))
+        let replay = self.replay.as_ref()?;
+        if !replay.reads_labels() {
+            return Some(replay.route(here, request, is_node));
+        }
+
+        // Only a request that was made up for a route has labels of its own.
+        let inherited = self.view.stream_labels(request.path());
+        let labels = StreamLabels::from_iter(inherited.iter().chain(request.labels().iter()));
+        Some(replay.route(here, &request.with_labels(labels), is_node))
     }
 
     fn fails_closed(&self) -> bool {

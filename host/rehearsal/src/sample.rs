@@ -22,9 +22,15 @@ pub(super) struct Case {
     pub is_made_up: bool,
     /// Whether it stands for a path in a configuration.
     pub is_configured: bool,
+    /// Whether it stands for a combination of labels.
+    pub is_labelled: bool,
 }
 
 impl Case {
+    fn known(stream: Arc<Stream>, proposer: Option<NodeId>) -> Case {
+        Case { stream, proposer, is_made_up: false, is_configured: false, is_labelled: false }
+    }
+
     /// False if the stream is made up or deleted, and only stands for future ones.
     pub(crate) fn exists(&self, view: &View) -> bool {
         view.stream(self.stream.id).is_some_and(|stream| !stream.deleted)
@@ -33,25 +39,16 @@ impl Case {
 
 /// At least one case, and each name once.
 pub(super) fn cases(view: &View, configs: &[&str], placements: &[PlacementRecord]) -> Vec<Case> {
-    let known = |stream, proposer| Case { stream, proposer, is_made_up: false, is_configured: false };
-    let existing = |stream: &Arc<Stream>| known(stream.clone(), None);
-    let under = |prefix: &str| {
-        let exact = view.stream_by_name(prefix).filter(|stream| !stream.deleted);
-        exact.or_else(|| next(view, prefix, prefix)).map(existing).unwrap_or_else(|| {
-            let stream = unplaced(view.next_stream_id(), &made_up_name(prefix), "application/json");
-            Case { is_made_up: true, ..known(stream, None) }
-        })
-    };
-
+    let existing = |stream: &Arc<Stream>| Case::known(stream.clone(), None);
     let recent = |record: &PlacementRecord| {
         let id = StreamId(record.id);
         let stream =
             view.stream(id).cloned().unwrap_or_else(|| unplaced(id, &record.stream, &record.content_type));
-        known(stream, Some(NodeId(record.proposer)))
+        Case::known(stream, Some(NodeId(record.proposer)))
     };
 
     let prefixes = BTreeSet::from_iter(configs.iter().flat_map(|config| prefixes_in(config)));
-    let configured = Vec::from_iter(prefixes.iter().map(|prefix| under(prefix)));
+    let configured = Vec::from_iter(prefixes.iter().map(|prefix| under(view, prefix)));
     let configured_names = BTreeSet::from_iter(configured.iter().map(|case| case.stream.name.clone()));
 
     let mut cases: Vec<Case> =
@@ -60,7 +57,7 @@ pub(super) fn cases(view: &View, configs: &[&str], placements: &[PlacementRecord
     cases.extend(by_prefix(view, BY_PREFIX).into_iter().map(existing));
     cases.extend(by_id(view).map(existing));
     if cases.is_empty() {
-        cases.push(under("/"));
+        cases.push(under(view, "/"));
     }
 
     let mut names = BTreeSet::new();
@@ -69,6 +66,20 @@ pub(super) fn cases(view: &View, configs: &[&str], placements: &[PlacementRecord
         case.is_configured = configured_names.contains(&case.stream.name);
     }
     cases
+}
+
+/// The first stream whose name starts with `prefix`, or else a made-up one.
+pub(super) fn under(view: &View, prefix: &str) -> Case {
+    let exact = view.stream_by_name(prefix).filter(|stream| !stream.deleted);
+    match exact.or_else(|| next(view, prefix, prefix)) {
+        Some(stream) => Case::known(stream.clone(), None),
+        None => made_up(view, prefix),
+    }
+}
+
+pub(super) fn made_up(view: &View, prefix: &str) -> Case {
+    let stream = unplaced(view.next_stream_id(), &made_up_name(prefix), "application/json");
+    Case { is_made_up: true, ..Case::known(stream, None) }
 }
 
 /// The cases for comparing the policies of two views.
@@ -89,10 +100,15 @@ pub(super) fn made_up_names(config: &str) -> BTreeSet<String> {
 }
 
 fn prefixes_in(config: &str) -> impl Iterator<Item = String> {
-    paths_in(config).map(|path| canonical_name(&path.replace('*', MADE_UP_SEGMENT)).into_owned())
+    paths_in(config).map(example_prefix)
 }
 
-fn made_up_name(prefix: &str) -> String {
+/// The start of a name that a prefix or a pattern matches.
+pub(super) fn example_prefix(path: &str) -> String {
+    canonical_name(&path.replace('*', MADE_UP_SEGMENT)).into_owned()
+}
+
+pub(super) fn made_up_name(prefix: &str) -> String {
     [prefix, if prefix.ends_with('/') { MADE_UP_SEGMENT } else { "" }].concat()
 }
 

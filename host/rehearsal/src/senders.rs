@@ -3,10 +3,10 @@
 use super::hash;
 use super::recorded::Recorded;
 use super::router::{MADE_UP_VALUE, Routers};
-use super::sample::paths_in;
+use super::sample::{Case, paths_in};
 use headwater_node_admin_api::stream_groups::first_segment;
 use headwater_node_metadata::canonical_prefix;
-use headwater_node_policy::rules::{RouteScope, network_edges, path_matches};
+use headwater_node_policy::report::{RouteScope, network_edges, path_matches};
 use headwater_node_policy::{Operation, RouteReplay, SampledRequest};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::IpAddr;
@@ -146,9 +146,10 @@ impl Senders {
     }
 
     /// The first stream of each kind gets all senders. Any other gets the common ones, and one that varies.
-    pub(crate) fn for_stream(&mut self, name: &str) -> impl Iterator<Item = &Sender> {
+    pub(crate) fn for_stream(&mut self, case: &Case) -> impl Iterator<Item = &Sender> + use<'_> {
+        let name = &*case.stream.name;
         let mut others = 0..self.others.len();
-        if !others.is_empty() && !self.is_new_kind(name) {
+        if !others.is_empty() && !self.is_new_kind(name) && !case.is_labelled {
             let index = hash(name) as usize % others.len();
             others = index..index + 1;
         }

@@ -4,7 +4,7 @@ use crate::output::format::escape;
 use anyhow::Context;
 use headwater_node_env::Env;
 use headwater_node_policy::scenario::Suite;
-use headwater_node_policy::{CompilationCache, Console, Loaded, Trial, rules};
+use headwater_node_policy::{CompilationCache, Console, Loaded, Trial};
 use headwater_node_server::input::{MAX_LIST_BYTES, read_text_up_to};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -46,12 +46,10 @@ pub(crate) fn configure(source: &Source, policy: &Loaded) -> anyhow::Result<Tria
 
 /// Fails if `source` has rules that do not hold.
 pub(crate) fn check_rules(source: &Source, policy: &Loaded) -> anyhow::Result<()> {
-    let Some(config) = source.config.as_ref().filter(|_| policy.description().name == "rules") else {
-        return Ok(());
-    };
+    let Some(config) = &source.config else { return Ok(()) };
     let file = source.config_file.as_ref().unwrap_or(&source.path);
-    rules::check(&configure(source, policy)?, config)
-        .with_context(|| format!("invalid rules in {}", file.display()))
+    let report = configure(source, &policy.without_console())?.report(config);
+    report.check().with_context(|| format!("invalid rules in {}", file.display()))
 }
 
 /// Reads what a command has printed about a cluster.

@@ -1,6 +1,5 @@
 //! Runs scenarios and formats their results, for `policy test` and `policy deploy`.
 
-use super::check::is_rules;
 use super::files::{Source, configure};
 use super::scenarios::Scenario;
 use crate::output::format::{escape, plural, sanitize};
@@ -81,6 +80,11 @@ impl Runner<'_> {
         }
         own
     }
+}
+
+/// Whether it is the component that a .toml file stands for.
+fn is_rules(component: &[u8]) -> bool {
+    headwater_node_policy::shipped::get("rules") == Some(component)
 }
 
 impl Results {

@@ -1,6 +1,5 @@
 //! `headwater policy test`: builds a policy if necessary, and runs its scenarios.
 
-use super::check::is_rules;
 use super::files::{Source, check_rules, configure, load};
 use super::runner::Runner;
 use super::scenarios::{self, Scenario};
@@ -13,11 +12,11 @@ use headwater_node_admin_api::outages::Survive;
 use headwater_node_env::Env;
 use headwater_node_metadata::decision::Config;
 use headwater_node_policy::Trial;
-use headwater_node_policy::rules::{UnreachedRule, hidden_routes, unreached_rules};
+use headwater_node_policy::report::{UnreachedRule, unreached_rules};
 use serde_json::json;
 use std::path::PathBuf;
 
-/// What is reported about a file of rules. None of it fails the test.
+/// What is reported about a configuration. None of it fails the test.
 #[derive(Default)]
 struct RulesReview {
     warnings: Vec<String>,
@@ -43,8 +42,8 @@ pub(crate) fn run(args: &TestArgs, env: &Env, as_json: bool) -> anyhow::Result<E
     let runner = Runner { source: &source, component: &component, policy: &policy, inherited: None, survive };
     let results = runner.run(&scenarios)?;
 
-    let review = match source.config.as_ref().filter(|_| is_rules(&component)) {
-        Some(rules) => review_rules(&configure(&source, &policy)?, rules, &scenarios),
+    let review = match &source.config {
+        Some(rules) => review_rules(&configure(&source, &policy.without_console())?, rules, &scenarios),
         None => RulesReview::default(),
     };
     for warning in &review.warnings {
@@ -102,13 +101,11 @@ fn find_scenarios(env: &Env, source: &Source, paths: &[PathBuf]) -> anyhow::Resu
 }
 
 fn review_rules(policy: &Trial, rules: &Config, scenarios: &[Scenario]) -> RulesReview {
-    let mut review = RulesReview { warnings: hidden_routes(policy, rules), unreached: Vec::new() };
+    let mut report = policy.report(rules);
     let suites = Vec::from_iter(scenarios.iter().map(|scenario| &scenario.suite));
-    match unreached_rules(policy, rules, &suites) {
-        Ok(unreached) => review.unreached = unreached,
-        Err(error) => {
-            review.warnings.push(format!("cannot check a copy of the rules for unreached ones: {error}"))
-        }
-    }
-    review
+    let unreached = unreached_rules(policy, &report, &suites).unwrap_or_else(|error| {
+        report.warnings.push(error.to_string());
+        Vec::new()
+    });
+    RulesReview { warnings: report.warnings, unreached }
 }

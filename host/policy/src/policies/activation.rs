@@ -2,8 +2,8 @@
 
 use super::{NotReady, Policies, PolicyEntry};
 use crate::engine::Limits;
+use crate::report::{self, RouteScope};
 use crate::routing::{ClassFilter, ClassReport, Pool, RouteReplay, ShadowVerdict};
-use crate::rules::{RouteScope, route_scopes};
 use crate::shadow::Shadow;
 use headwater_node_metadata::decision::{Config, Settings};
 use headwater_node_metadata::{Digest, NodeId, State};
@@ -14,7 +14,7 @@ pub(crate) struct Activation {
     pub entry: Arc<PolicyEntry>,
     pub settings: Settings,
     pub routing: Pool,
-    /// Set if the policy is `rules`, and has routes.
+    /// Set if the policy sees the client, and reports all routes whose rejections depend on it.
     pub routes: Option<Vec<RouteScope>>,
 }
 
@@ -46,16 +46,21 @@ impl Policies {
 
 impl Policies {
     /// Routes with this policy from now on. Requests in flight finish on the previous one. Blocks unless the
-    /// configuration is cached.
+    /// configuration is empty and cached.
     pub fn activate(&self, digest: Digest, settings: &Settings) -> Result<(), NotReady> {
         let entry = self.find(digest).ok_or(NotReady::NotArrived(digest))?;
         let (compiled, prepared) = entry.configure(&settings.config)?;
-        let routing =
-            Pool::new(compiled.routing.with(prepared), Limits::STANDARD, self.options.routing_instances);
-        let trial = routing.program().needs_request().then(|| self.trial(digest, &settings.config).ok());
-        let routes =
-            trial.flatten().map(|trial| route_scopes(&trial, &settings.config)).filter(|it| !it.is_empty());
+        let program = compiled.routing.with(prepared.clone());
 
+        let mut routes = None;
+        if program.sees_client()
+            && let Ok(report) = report::of_program(&compiled.placement.with(prepared), &settings.config)
+            && report.routes_are_complete
+        {
+            routes = Some(report.scopes);
+        }
+
+        let routing = Pool::new(program, Limits::STANDARD, self.options.routing_instances);
         let settings = settings.clone();
         self.active.store(Some(Arc::new(Activation { entry, settings, routing, routes })));
         self.requests.policy_changed();

@@ -3,7 +3,9 @@
 use super::request::{Masked, RequestSource};
 use super::{Action, Operation, RouteRequest};
 use crate::policies::Policies;
-use crate::rules::depends_on_address;
+use crate::program::Program;
+use crate::report::depends_on_address;
+use headwater_node_metadata::StreamLabels;
 use headwater_node_metadata::decision::OnFailure;
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -33,6 +35,17 @@ impl RequestSource for SentBy<'_> {
     fn header(&self, name: &str) -> Option<Cow<'_, str>> {
         self.request.header(name)
     }
+
+    fn labels(&self) -> StreamLabels {
+        self.request.labels()
+    }
+}
+
+impl Program {
+    /// Whether routing receives the client's address or a header.
+    pub(crate) fn sees_client(&self) -> bool {
+        self.needs_request() && (self.fields().client || !self.headers().is_empty())
+    }
 }
 
 impl Policies {
@@ -47,7 +60,8 @@ impl Policies {
         let Some((active, request)) = active.as_deref().zip(input.request) else { return false };
         let pool = &active.routing;
         let fields = pool.program().fields();
-        let may_reject = |routes: &[_]| depends_on_address(routes, input.operation, request.path());
+        let may_reject =
+            |routes: &[_]| depends_on_address(routes, input.operation, request.path(), &request.labels());
         if !pool.program().needs_request()
             || !fields.client
             || !active.routes.as_deref().is_none_or(may_reject)
@@ -67,19 +81,14 @@ impl Policies {
     }
 
     /// Whether another address or other headers could get a read of this stream rejected.
-    pub fn reads_depend_on_client(&self, name: &str) -> bool {
+    pub fn reads_depend_on_client(&self, name: &str, labels: impl FnOnce() -> StreamLabels) -> bool {
         let active = self.active.load();
         let Some(active) = active.as_deref() else { return false };
         let program = active.routing.program();
-        if !program.needs_request() {
-            return false;
-        }
+        let Some(routes) = &active.routes else { return program.sees_client() };
 
-        match &active.routes {
-            Some(routes) => {
-                [Operation::Read, Operation::Tail].into_iter().any(|it| depends_on_address(routes, it, name))
-            }
-            None => program.fields().client || !program.headers().is_empty(),
-        }
+        let labels = if program.label_keys().route.is_empty() { StreamLabels::default() } else { labels() };
+        let depends = |operation| depends_on_address(routes, operation, name, &labels);
+        depends(Operation::Read) || depends(Operation::Tail)
     }
 }

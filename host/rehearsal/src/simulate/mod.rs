@@ -17,7 +17,7 @@ pub use split::{Grouping, Split};
 pub use spread::{Share, Spread};
 
 use headwater_node_metadata::decision::{self, Trigger};
-use headwater_node_metadata::{NodeId, StreamId, Subject};
+use headwater_node_metadata::{NodeId, StreamId, StreamLabels, Subject};
 use headwater_node_policy::{Cause, Description, Groups, Node, ResourceError, Situation, Trial};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -333,6 +333,7 @@ impl World<'_> {
             content_type: "application/json".into(),
             proposer: NodeId(stream.proposer),
             proposer_labels: labels.map(|named| self.policy.visible(&named.node.labels)).unwrap_or_default(),
+            labels: StreamLabels::default(),
         };
 
         self.count(before, -1);

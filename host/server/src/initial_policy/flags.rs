@@ -9,7 +9,7 @@ use headwater_node_admin_api::policies::FailureMode;
 use headwater_node_env::Env;
 use headwater_node_metadata::decision::{Config, OnFailure, Settings};
 use headwater_node_metadata::{Command, Digest};
-use headwater_node_policy::{Policies, Trial, rules};
+use headwater_node_policy::{Policies, Trial};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 
@@ -103,7 +103,7 @@ impl PolicyFlags {
             Some(config) => format!("{} with {}", file.display(), config.display()),
             None => file.display().to_string(),
         })?;
-        let description = checked.description;
+        let description = &checked.description;
         let digest = headwater_node_policy::digest_of(&component);
         let name = self.initial_policy_name.as_deref().unwrap_or(&description.name);
         check_policy_name(name).map_err(|error| anyhow!("{error}; set --initial-policy-name"))?;
@@ -112,11 +112,11 @@ impl PolicyFlags {
             "`{name}` is the built-in policy; set --initial-policy-name"
         );
 
-        if description.name == "rules" && !config.is_empty() {
-            let trial = Trial::load(&component, &config)?;
-            rules::check(&trial, &config).with_context(|| file.display().to_string())?;
-            for warning in rules::hidden_routes(&trial, &config) {
-                tracing::warn!(%warning, "the initial policy has a hidden route");
+        if checked.has_reports() && !config.is_empty() {
+            let report = Trial::load(&component, &config)?.report(&config);
+            report.check().with_context(|| file.display().to_string())?;
+            for warning in report.warnings {
+                tracing::warn!(%warning, "the initial policy warns about its configuration");
             }
         }
 

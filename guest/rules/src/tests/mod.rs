@@ -1,3 +1,6 @@
+mod labels;
+mod report;
+
 use super::*;
 use headwater_policy_sdk::v3::{Choice, Label, Status, Trigger, least_ratio};
 use proptest::prelude::*;
@@ -129,9 +132,21 @@ fn warns_about_each_label_and_value_that_no_node_has() {
     let unmet = rules(&place_rule("/", "require = { kind = 'gpu', zone = 'b' }")).warnings(&nodes);
     assert!(unmet.len() == 2 && unmet[1].contains("requires zone=b, which"), "{unmet:?}");
 
-    let many = String::from_iter((0..21).map(|n| place_rule(&format!("/{n}/"), "exclude.knid = 'gpu'")));
+    let many =
+        String::from_iter((0..21).map(|n| place_rule(&format!("/{n}/"), &format!("exclude.k{n} = 'gpu'"))));
     let warnings = rules(&many).warnings(&nodes);
     assert!(warnings.len() == 20 && warnings[19].starts_with("there are more warnings"), "{warnings:?}");
+}
+
+#[test]
+fn one_wrong_label_of_a_node_gives_one_warning() {
+    let many = String::from_iter((0..50).map(|n| place_rule(&format!("/{n}/"), "require.kind = 'gpu'")));
+    assert_eq!(
+        rules(&many).warnings(&[node(1, 0, &[("kind", "GPU")])]),
+        [
+            "rule \"/0/\" (like 49 more) requires kind=gpu: no node matches, so its streams get 503 until one does"
+        ]
+    );
 }
 
 #[test]
@@ -429,6 +444,20 @@ fn errors_name_the_line_and_the_cause() {
         (place_rule(&format!("/*/{}/", "a".repeat(64)), ""), "line 2: `pattern` must have at most"),
         (place_rule("/*/a", "").repeat(2), "line 5: an earlier rule has the same pattern"),
         ((0..33).map(|n| place_rule(&format!("/*/{n}"), "")).collect(), "line 98: more than 32 rules"),
+        (place("when = {}"), "line 3: `when` must have at least one label"),
+        (place("when = 'plan=pro'"), "line 3: `when` must be a table"),
+        (place("") + &place("when.a = 'b'"), "line 4: an earlier rule has the same prefix and no `when`"),
+        (place("when.a = 'b'\ntogether = true"), "line 4: `together` must not be used with `when`"),
+        (place("when.a = 'b'\n").repeat(129), "line 387: more than 128 rules of one kind have a `when`"),
+        (
+            (0..9).map(|n| route(&format!("when.k{n} = 'b'\n"))).collect(),
+            "line 18: the rules of one kind name",
+        ),
+        (place("same = []"), "line 3: `same` must not be an empty list"),
+        (place("same = { region = 'eu' }"), "line 3: `same` must list the keys of labels"),
+        (place("same = 'region=eu'"), "line 3: `same` must list the keys of labels"),
+        (place("same = ['a', 'b', 'c', 'd', 'e']"), "line 3: `same` must have at most 4 labels"),
+        (route("same = 'region'"), "line 2: unknown key `same`"),
         (route("prefix = 'a/'"), "line 2: `prefix` must start with /"),
         (route("prefix = '/a/*'"), "line 2: `prefix` must not contain *"),
         (route("prefix = '/a'\npattern = '/*/a'"), "line 3: `pattern` must not be used with `prefix`"),
