@@ -1,6 +1,7 @@
 //! Retention limits, TTLs and manual trims.
 
 use super::streams;
+use crate::audit::Audit;
 use crate::body::Json;
 use crate::extract::{LocalNode, StreamName};
 use crate::metadata::{latest_view, propose, wait_for_archive};
@@ -60,6 +61,7 @@ pub(crate) async fn set(
 pub(crate) async fn set_ttl(
     LocalNode(state): LocalNode,
     StreamName(name): StreamName,
+    audit: Audit,
     Json(TtlRequest { ttl }): Json<TtlRequest>,
 ) -> Result<Json<Stream>, Problem> {
     let seconds = ttl.as_deref().map(seconds).transpose().map_err(Problem::bad)?;
@@ -68,6 +70,10 @@ pub(crate) async fn set_ttl(
             "a TTL must be at least 1s, because 0 would delete the stream. For no TTL, send null, as \
              `headwater retain NAME --ttl none` does",
         ));
+    }
+
+    if seconds.is_none() {
+        audit.note("none");
     }
 
     crate::quorum::require(&state)?;
