@@ -3,7 +3,7 @@
 //! A report keeps its number and contents until it has an outcome, so repeating it is harmless in any later session or
 //! process. Meanwhile, further counts add up in the ledger.
 
-use crate::Components;
+use crate::{Components, Phase};
 use headwater_node_metadata::metering::{Counts, Report};
 use headwater_node_metadata::{Command, Outcome, View};
 use std::collections::VecDeque;
@@ -57,7 +57,9 @@ impl Metering {
 
     /// Reports periodically. While that fails, the counts are saved as often.
     pub(crate) async fn run(&self) -> Infallible {
-        self.parts.registered().await;
+        let mut phase = self.parts.phase.subscribe();
+        drop(phase.wait_for(|phase| matches!(phase, Phase::Serving(_))).await);
+
         loop {
             if self.report().await.is_none() {
                 self.save().await;
