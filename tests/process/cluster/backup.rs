@@ -35,6 +35,39 @@ pub async fn migrate(source: &Cluster, target: &Cluster, env: &BTreeMap<String, 
 }
 
 #[test]
+fn a_token_with_admin_backs_up_and_is_named_in_the_log() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(1).admin_token("operator").start().await?;
+        let admin = cluster.node(1).admin();
+        let with_token = |token: &str| {
+            let variables = [("HEADWATER_ADMIN_URL", admin.base()), ("HEADWATER_ADMIN_TOKEN", token.trim())];
+            BTreeMap::from(variables.map(|(name, value)| (name.to_owned(), value.to_owned())))
+        };
+        let create =
+            ["token", "create", "--prefix", "/", "--allow", "admin", "--name", "night\u{202e} shift"];
+        let (token, _) = headwater(0, &create, &with_token("operator")).await?;
+        let id = token.split('_').nth(1).unwrap_or_default();
+
+        let destination = tempfile::tempdir()?;
+        let back_up = ["backup", "--to", &destination.path().display().to_string()];
+        headwater(0, &back_up, &with_token(&token)).await?;
+        headwater_harness::eventually("the log line", || async {
+            let log = cluster.node(1).log();
+            let is_named =
+                |line: &str| ["releasePin", id, "night", "202e"].iter().all(|text| line.contains(text));
+            ensure!(log.lines().any(is_named) && !log.contains(token.trim()), "{log}");
+            Ok(())
+        })
+        .await?;
+
+        headwater(0, &["token", "revoke", id], &with_token("operator")).await?;
+        let (_, error) = headwater(1, &back_up, &with_token(&token)).await?;
+        ensure!(error.contains("revoked"), "{error}");
+        Ok(())
+    });
+}
+
+#[test]
 fn a_cluster_moves_from_a_directory_to_s3_and_back() {
     run(async {
         let builder = || headwater_harness::cluster!().nodes(1).slow_eviction();

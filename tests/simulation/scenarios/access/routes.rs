@@ -299,7 +299,9 @@ fn every_admin_route_checks_its_credential() {
         let manager = cluster.token("/", &[&ALL[..], &["trim", "manage"]].concat()).await?.text;
         let undocumented = [("GET /admin/faults", Role::Reader), ("POST /admin/faults", Role::Operator)];
         for &(route, role) in ADMIN_ROUTES.iter().chain(&undocumented) {
+            let managed = MANAGED_ROUTES.iter().find(|managed| managed.0 == route);
             let (method, path) = fill(route, "a/s");
+            let path = path + managed.map_or("", |managed| managed.1);
             let status = async |token: &str| {
                 let status = cluster.call_admin(ENTRY, token, method, &path, "").await?.status.as_u16();
                 if role != Role::Anyone {
@@ -322,7 +324,7 @@ fn every_admin_route_checks_its_credential() {
             let stored = status(&admin).await?;
             ensure!(stored == operator || (operator, stored) == (200, 409), "{route} with admin: {stored}");
 
-            let is_open = role == Role::Anyone || MANAGED_ROUTES.iter().any(|managed| managed.0 == route);
+            let is_open = role == Role::Anyone || managed.is_some();
             let managing = status(&manager).await?;
             ensure!(managing != 401 && (managing != 403) == is_open, "{route} with manage: {managing}");
         }
