@@ -69,7 +69,8 @@ fn the_first_request_after_a_shorter_ttl_has_run_out_gets_404() {
         cluster.open_stream("/s").await?;
         set_ttl(cluster, "/s", "1s").await?;
         sleep_ms(1_100).await;
-        cluster.client().append_once(url(1, "/s"), "late").await?.expect(404).map(drop)
+        cluster.client().post(url(1, "/s")).content_type(BINARY).body("late").send().await?.expect(404)?;
+        Ok(())
     });
 }
 
