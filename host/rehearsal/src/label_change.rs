@@ -2,11 +2,11 @@
 //!
 //! Each stream is tried as it would be placed after its next release.
 
-use super::node_change::{as_released, becomes_forbidden};
+use super::node_change::as_released;
 use super::sample;
 use headwater_node_admin_api::labels::LabelImpact;
 use headwater_node_admin_api::rehearsal::RegressionExample;
-use headwater_node_metadata::{NodeId, Stream, View};
+use headwater_node_metadata::{Effective, NodeId, Stream, View};
 use headwater_node_policy::{Planner, Policies};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -41,7 +41,11 @@ pub fn label_change(
         let proposer = stream.ownership.last_node().unwrap_or(here);
         let decision = after.decide(&planner, proposer, &released, &candidates, trigger);
         if decision.node.is_some() {
-            impact.moving += u64::from(becomes_forbidden(&planner, before, after, &stream));
+            if let Effective::Opened(owner) = after.effective(&stream)
+                && after.permits(&planner, &stream, owner.node).is_err()
+            {
+                impact.moving += 1;
+            }
         } else if before.decide(&planner, proposer, &released, &candidates, trigger).node.is_some() {
             impact.stranded += 1;
             if impact.examples.len() < MAX_EXAMPLES {

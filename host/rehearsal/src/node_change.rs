@@ -66,12 +66,7 @@ pub(super) fn as_released(stream: &Stream) -> (Stream, Trigger) {
 }
 
 /// Any owner counts, because a policy may judge a node by the labels of the others.
-pub(super) fn becomes_forbidden(
-    placement: &dyn Placement,
-    before: &View,
-    after: &View,
-    stream: &Stream,
-) -> bool {
+fn becomes_forbidden(placement: &dyn Placement, before: &View, after: &View, stream: &Stream) -> bool {
     let Effective::Opened(owner) = before.effective(stream) else { return false };
     after.permits(placement, stream, owner.node).is_err()
         && before.permits(placement, stream, owner.node).is_ok()

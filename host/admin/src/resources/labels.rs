@@ -76,13 +76,13 @@ pub(crate) async fn change(
     Json(request): Json<LabelRequest>,
 ) -> Result<Json<LabelResult>, Problem> {
     let LabelRequest { prefix, set, remove, force, dry_run } = request;
-    let prefix = canonical(&prefix)?;
-    audit.subject(Subject::Prefix(prefix.clone()));
+    let prefix = without_slash(&canonical(&prefix)?).to_owned();
+    audit.subject(Subject::Prefix(format!("{prefix}/")));
 
     if set.is_empty() && remove.is_empty() {
         return Err(Problem::bad("nothing to change: name labels in `set` or keys in `remove`"));
     }
-    let change = LabelChange { prefix: without_slash(&prefix).to_owned(), set, remove };
+    let change = LabelChange { prefix, set, remove };
     change.check().map_err(Problem::bad)?;
 
     if dry_run {

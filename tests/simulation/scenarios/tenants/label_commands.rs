@@ -129,8 +129,11 @@ fn bad_input_and_dry_runs_change_nothing() {
 #[test]
 fn labels_wait_for_the_upgrade() {
     scenario(async |cluster| {
-        cluster.hold_at_version(22, 1).await;
-        cluster.let_go().await;
+        cluster.act_as_release(1, 22);
+        start(cluster, 1).await?;
+        cluster.stop(1).await;
+        cluster.restart(1).await?;
+
         for flags in ["", " --dry-run", " --force"] {
             label(cluster, &format!("/t/ a=1{flags}"), 1, &["`headwater upgrade finalize`"]).await?;
         }
@@ -282,12 +285,13 @@ fn explain_and_exported_scenarios_have_the_labels_of_a_stream() {
 
         // A scenario has the labels of its time.
         label(cluster, "/t/acme/ plan=free", 0, &[]).await?;
-        let placements = cluster.api(1).get("/admin/placements?scenario=true").await?.json()?;
-        let recent = placements["scenario"].as_str().unwrap_or_default().to_owned();
-        for scenario in [cluster.command(1, &["explain", "/t/acme/a", "--export"]).await?, recent] {
+        for (export, flags) in
+            [("explain /t/acme/a --export", ""), ("policy history --scenarios", " --config rules.toml")]
+        {
+            let scenario = expect_on(cluster, 1, export, 0, &[]).await?.stdout;
             ensure!(scenario.contains("stream-labels") && scenario.contains("expect = 3"), "{scenario}");
             cluster.write_operator_file("case.toml", scenario)?;
-            cluster.command(1, &["policy", "test", "builtin:rules", "case.toml"]).await?;
+            expect_on(cluster, 1, &format!("policy test builtin:rules case.toml{flags}"), 0, &[]).await?;
         }
         Ok(())
     });
