@@ -5,6 +5,7 @@ use crate::harness::operator::expect_on;
 use crate::harness::{Cluster, NODES, sleep_ms, until, url};
 use crate::scenarios::scenario;
 use anyhow::{Context, Result, ensure};
+use headwater_harness::eventually;
 use headwater_node_metadata::View;
 use serde_json::json;
 use std::sync::Arc;
@@ -105,24 +106,25 @@ fn a_refused_stream_is_placed_as_soon_as_it_has_its_label() {
 fn stranded_streams_are_reported_and_a_new_leader_moves_them() {
     scenario(async |cluster| {
         start(cluster).await?;
+        let leader = cluster.leader().context("no leader")?;
+        let [source, target] = [leader % 3 + 1, (leader + 1) % 3 + 1];
+        for prefix in ["/t/a/", "/t/ab/"] {
+            require(cluster, prefix, source).await?;
+        }
+        until(|| assigned(cluster, source) == 6).await;
         reported(cluster, "violations", 0).await?;
-        require(cluster, "/t/a/", 9).await?;
+
+        let set_slots = |slots: u32| json!({ "slots": slots });
+        cluster.api(target).set_node(target, &set_slots(0)).await?;
+        require(cluster, "/t/a/", target).await?;
         reported(cluster, "violations", 4).await?;
         cluster.expect_content("/t/a/0", "first,").await?;
 
-        expect_on(cluster, 1, "slots 2 0", 0, &[]).await?;
-        require(cluster, "/t/a/", 2).await?;
-        let leader = cluster.leader().context("no leader")?;
-        cluster.stop(leader).await;
-        cluster.restart(leader).await?;
-        cluster.assert_converged().await;
-
-        expect_on(cluster, 1, "slots 2 1", 0, &[]).await?;
-        cluster.expect_content("/t/a/0", "first,").await?;
-        until_evacuated(cluster).await;
-        reported(cluster, "violations", 0).await?;
-        ensure!(cluster.owner(1, "/t/a/0") == Some(2));
-        Ok(())
+        cluster.kill(leader);
+        eventually("a new leader", || async { cluster.api(target).set_node(target, &set_slots(1)).await })
+            .await?;
+        until(|| assigned(cluster, target) == 4).await;
+        reported(cluster, "violations", 0).await.map(drop)
     });
 }
 
@@ -133,10 +135,14 @@ fn labels_decide_the_placements_after_a_restore() {
         require(cluster, "/t/a/", 3).await?;
         cluster.rebuild().await?;
 
-        for (stream, owner) in [("/t/a/0", 3), ("/t/ab/0", 1)] {
-            cluster.client().append(url(2, stream), "second,").await?;
-            ensure!(cluster.agreed_owner(stream).await? == owner, "{stream} is misplaced");
-        }
-        Ok(())
+        // Only node 1 runs.
+        let client = cluster.client();
+        client.append(url(1, "/t/ab/0"), "second,").await?;
+        let append = client.post(url(1, "/t/a/0")).content_type("application/octet-stream").body("x");
+        let refusal = append.follow().await?.expect(503)?.json()?;
+        ensure!(refusal.to_string().contains("kind=3"), "{refusal}");
+
+        require(cluster, "/t/a/", 1).await?;
+        client.append(url(1, "/t/a/0"), "second,").await.map(drop)
     });
 }
