@@ -86,8 +86,9 @@ impl Simulation {
             component: rules().into(),
         })
         .await?;
-        self.activate_rules(true).await?;
+        // Before the activation, because the oracle misses the changes of prefixes that have no streams.
         self.reset_labels().await?;
+        self.activate_rules(true).await?;
         for prefix in ["/a/1/", "/b/2/"] {
             self.cluster.open_on_create(prefix).await;
         }
