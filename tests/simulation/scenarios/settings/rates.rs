@@ -91,8 +91,10 @@ fn rates_need_version_23() {
     scenario(async |cluster| {
         cluster.act_as_release(1, 22);
         start(cluster, 1).await?;
+        cluster.stop(1).await;
+        cluster.restart(1).await?;
 
-        expect_on(cluster, 1, EACH, 1, &["23"]).await?;
+        expect_on(cluster, 1, EACH, 1, &["cluster version 23"]).await?;
         expect_on(cluster, 1, "quota set /t/ --each --streams 5 --request-rate none", 0, &[]).await?;
         expect_limits(cluster, "/t/a/", json!([5, null, null])).await
     });
