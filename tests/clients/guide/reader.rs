@@ -61,7 +61,9 @@ impl Reader {
 
     /// Runs a command, which must print `shown`, and must succeed unless that is an error.
     pub async fn enter(&self, command: &str, shown: &str) -> Result<()> {
-        let shows_error = shown.contains("\nerror ") || shown.starts_with("rehearsal failed");
+        let shows_error = shown.contains("\nerror ")
+            || shown.starts_with("rehearsal failed")
+            || shown.starts_with("headwater: ");
         let attempt = || async {
             let has_failed = !self.shell.enter(command).await?;
             let output = self.shell.output();

@@ -18,8 +18,14 @@ fn the_released_default_policy_stays_exempt_and_portable() {
 
         let exported = expect_on(cluster, 1, "export", 0, &[r#"path = "builtin:least-ratio""#]).await?;
         cluster.write_operator_file("settings.toml", &exported.stdout)?;
-        expect_on(cluster, 1, "apply settings.toml", 0, &[]).await?;
-        assert_eq!(cluster.parts(1).metadata.view().active_policy().policy, digest_of(RELEASED));
+        for command in ["apply settings.toml", "policy deploy builtin"] {
+            expect_on(cluster, 1, command, 0, &[]).await?;
+            assert_eq!(
+                cluster.parts(1).metadata.view().active_policy().policy,
+                digest_of(RELEASED),
+                "{command}"
+            );
+        }
         Ok(())
     });
 }

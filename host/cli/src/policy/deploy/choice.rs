@@ -7,7 +7,6 @@ use headwater_node_admin_api::policies::PolicyList;
 use headwater_node_env::Env;
 use headwater_node_metadata::Digest;
 use headwater_node_metadata::decision::Config;
-use headwater_node_policy::is_builtin;
 use std::path::PathBuf;
 
 /// What the file says.
@@ -49,15 +48,7 @@ impl Choice<'_> {
         source.config_file = self.config_file.or(source.config_file);
 
         let scenarios = find_scenarios(env, &source, &[])?;
-        let release =
-            build_and_test(env, cluster, source, scenarios, self.name, trusted, &mut Report::default())?;
-
-        // The default policies of all releases decide alike, so an upgrade is no change to the file.
-        let is_same_name = stored(cluster, &cluster.active).is_some_and(|active| active.name == release.name);
-        if is_same_name && is_builtin(&release.digest) && is_builtin(&cluster.active) {
-            return Ok(Release { digest: cluster.active.clone(), component: Vec::new(), ..release });
-        }
-        Ok(release)
+        build_and_test(env, cluster, source, scenarios, self.name, trusted, &mut Report::default())
     }
 
     /// A name alone selects the active version, or else the most recent upload.

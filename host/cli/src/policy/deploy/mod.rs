@@ -22,6 +22,7 @@ use clap::Args;
 use headwater_node_admin_api::policies::{Policy, PolicyList, PushQuery};
 use headwater_node_env::Env;
 use headwater_node_metadata::decision::Config;
+use headwater_node_policy::is_builtin;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
@@ -155,7 +156,9 @@ fn build_and_test(
     report: &mut Report,
 ) -> Result<Release> {
     let component = build::component_of(&source, env)?;
-    let digest = headwater_node_policy::digest_of(&component).to_string();
+    let built = headwater_node_policy::digest_of(&component).to_string();
+    let digest =
+        stored_default(cluster, &built).map_or_else(|| built.clone(), |policy| policy.digest.clone());
     report.digest = Some(digest.clone());
     let is_trusted = trusted || source.is_code();
     if !is_trusted {
@@ -178,7 +181,19 @@ fn build_and_test(
         survive: None,
     };
     run_scenarios(&runner, &scenarios, report)?;
+
+    let component = if digest == built { component } else { Vec::new() };
     Ok(Release { name, digest, component, config: source.config, is_trusted })
+}
+
+/// The cluster's own default policy, if `digest` is that of any release. They all decide alike, and the nodes of an
+/// earlier release do not know a later one.
+fn stored_default<'a>(list: &'a PolicyList, digest: &str) -> Option<&'a Policy> {
+    if !is_builtin(digest) {
+        return None;
+    }
+    let defaults = list.policies.iter().filter(|policy| is_builtin(&policy.digest));
+    defaults.max_by_key(|policy| (policy.digest == list.active, policy.put_index))
 }
 
 fn find_scenarios(env: &Env, source: &Source, given: &[PathBuf]) -> Result<Vec<Scenario>> {
