@@ -1,6 +1,5 @@
 //! The background work for streams on hold.
 
-use super::super::*;
 use super::fake::*;
 use headwater_node_metadata::*;
 
