@@ -4,6 +4,7 @@
 //! without being decoded.
 
 mod bits;
+mod bytes;
 mod document;
 mod fallback;
 mod list;

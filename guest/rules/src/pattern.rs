@@ -1,6 +1,7 @@
 //! Patterns: prefixes in which `*` stands for one segment. A normalized literal prefix has no `*`, so it is
 //! also a pattern. Here, a segment includes the slash that ends it.
 
+use crate::bytes;
 use crate::document::{Result, Value};
 use crate::list::{self, List};
 use crate::prefix::{self, MAX_PREFIX};
@@ -95,21 +96,8 @@ pub fn split_name(name: &str) -> Vec<Cow<'_, [u8]>> {
 fn matches(expected: &[u8], segment: &[u8]) -> bool {
     match expected {
         ANY => matches!(segment, [_, .., b'/']),
-        _ => starts_with(segment, expected),
+        _ => bytes::starts_with(segment, expected),
     }
-}
-
-/// Compares eight bytes at a time. The standard library compares single bytes, which takes too much fuel for a route.
-fn starts_with(mut bytes: &[u8], mut prefix: &[u8]) -> bool {
-    while let (Some((word, rest)), Some((expected, rest_of_prefix))) =
-        (bytes.split_first_chunk(), prefix.split_first_chunk())
-    {
-        if u64::from_le_bytes(*word) != u64::from_le_bytes(*expected) {
-            return false;
-        }
-        (bytes, prefix) = (rest, rest_of_prefix);
-    }
-    bytes.starts_with(prefix)
 }
 
 /// Narrows a pattern to the names that one of a lower rank also matches. `None` if there are no such names.

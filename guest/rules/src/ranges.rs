@@ -1,5 +1,6 @@
 //! A serialized map from ranges of byte strings to values. Path prefixes and networks are both such ranges.
 
+use crate::bytes;
 use crate::list::{self, List};
 
 pub type Range = std::ops::Range<Vec<u8>>;
@@ -39,7 +40,7 @@ fn find(starts: List, key: &[u8]) -> usize {
     let (mut low, mut high) = (0, starts.len());
     while high - low > 1 {
         let middle = (low + high) / 2;
-        if starts.get(middle) <= key {
+        if bytes::compare(starts.get(middle), key).is_le() {
             low = middle;
         } else {
             high = middle;

@@ -1,5 +1,6 @@
 //! Label selectors. A selector is a list of terms, and a term is a label key followed by its accepted values.
 
+use crate::bytes;
 use crate::document::{Result, Value};
 use crate::list::{self, List};
 use headwater_policy_sdk::v3::{Candidate, StreamLabels};
@@ -64,7 +65,9 @@ pub fn score(selector: List, node: &Candidate) -> usize {
 }
 
 pub fn value_of<'a>(labels: &'a StreamLabels, key: &[u8]) -> Option<&'a str> {
-    labels.iter().find(|(own, _)| equal(own.as_bytes(), key)).map(|(_, value)| value)
+    let is_wanted =
+        |(own, _): &(&str, &str)| own.len() == key.len() && bytes::starts_with(own.as_bytes(), key);
+    labels.iter().find(is_wanted).map(|(_, value)| value)
 }
 
 /// Labels tend to differ at their end.

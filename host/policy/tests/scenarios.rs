@@ -157,7 +157,8 @@ fn the_costliest_route_fits_the_fuel_limit() {
 fn the_costliest_conditions_fit_the_fuel_limit() {
     let key = |n: usize| format!("{}{n}k", "k".repeat(61));
     let value = |n: usize| format!("{}{n:03}v", "v".repeat(124));
-    let table = |keys: usize, value: &str| String::from_iter((0..keys).map(|n| format!("{}='{value}',", key(n))));
+    let table =
+        |keys: usize, value: &str| String::from_iter((0..keys).map(|n| format!("{}='{value}',", key(n))));
     let same = Vec::from_iter((0..4).map(key));
 
     // The stream meets only the last condition of each kind.
@@ -168,21 +169,29 @@ fn the_costliest_conditions_fit_the_fuel_limit() {
     }
     let labels = table(8, &value(999));
     config += &format!("[[place]]\nprefix='/t/'\nwhen={{{labels}}}\nsame={same:?}\n");
+    // The costliest patterns come on top.
+    let long = "a".repeat(54);
+    for n in 10..21 {
+        config += &format!("[[route]]\npattern='/*/*/*/*/*/*/{long}/{long}{n}/'\n");
+    }
     config += &format!("[[route]]\nwhen={{{labels}}}\naction='forward'\n");
+    let segments = format!("%61{}/", "a".repeat(63)).repeat(6);
+    let path = format!("/{segments}%61{0}/%61{0}21/", &long[1..]);
 
     let nodes = String::from_iter((1..=20).map(|id| format!("{{id={id},labels={{{labels}}}}},")));
     let cases = format!(
         "nodes=[{nodes}]\n\
          [[place]]\nname='a'\nstream='/t/a'\nstream-labels={{{labels}}}\nexpect=1\n\
          [[place]]\nname='b'\nstream='/t/a'\nstream-labels={{{labels}}}\nnodes=[{{id=2,labels={{{labels}}}}}]\nexpect=2\n\
-         [[route]]\nname='c'\nhere=1\noperation='read'\nownership.opened=2\nstream-labels={{{labels}}}\nexpect.forward=2"
+         [[route]]\nname='c'\nhere=1\noperation='read'\nownership.opened=2\nrequest.path='{path}'\n\
+         stream-labels={{{labels}}}\nexpect.forward=2"
     );
     let config = Config::new(config.as_str());
     let rules = policy("rules").configured(&config).unwrap();
     for outcome in Suite::parse(&cases).unwrap().run(&rules).unwrap() {
         assert!(outcome.passed(), "{}: {:?}", outcome.name, outcome.lines);
     }
-    assert_eq!(rules.report(&config).routes.len(), 128);
+    assert_eq!(rules.report(&config).routes.len(), 139);
 }
 
 #[test]

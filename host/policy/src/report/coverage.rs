@@ -36,7 +36,9 @@ pub fn unreached_rules(
             }
         }
         for (operation, data) in suite.requests() {
-            let request = SampledRequest::made_up(operation, &data.path, data.client);
+            // A case may omit the path if no rule reads it.
+            let path = if data.path.is_empty() { "/" } else { &data.path };
+            let request = SampledRequest::made_up(operation, path, data.client);
             routed.extend(first_scope(report, &request.with_labels(data.labels.clone())).map(|it| it.route));
         }
     }

@@ -17,7 +17,7 @@ fn only_the_rule_that_decides_a_case_is_reached() {
     let suite = Suite::parse(
         "nodes = [{ id = 1 }]\n\
          [[place]]\nname = 'a'\nstream = '/t/{n}/%C3%BC/a'\nstream-labels.a = 'b'\ncount = 2\nexpect = 'any'\n\
-         [[route]]\nname = 'b'\nhere = 1\noperation = 'read'\nownership = 'unplaced'\nrequest.path = '/t/a'\n\
+         [[route]]\nname = 'b'\nhere = 1\noperation = 'read'\nownership = 'unplaced'\n\
          stream-labels.a = 'b'\nexpect = 'here'",
     );
     let policy = rules(&config);
