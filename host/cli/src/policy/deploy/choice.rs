@@ -35,7 +35,8 @@ impl Choice<'_> {
         };
         let Some(path) = &self.path else {
             let (name, digest) = self.find_stored(cluster)?;
-            return Ok(Release { name, digest, component: Vec::new(), config, is_trusted: false });
+            let component = Vec::new();
+            return Ok(Release { name, digest, component, config, is_trusted: false, reads_labels: false });
         };
 
         let mut source = Source::read(env, path, None)?;

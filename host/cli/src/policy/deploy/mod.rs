@@ -20,8 +20,10 @@ use crate::paths;
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use headwater_node_admin_api::policies::{Policy, PolicyList, PushQuery};
+use headwater_node_admin_api::upgrade::UpgradeStatus;
 use headwater_node_env::Env;
 use headwater_node_metadata::decision::Config;
+use headwater_node_metadata::version::V23;
 use headwater_node_policy::is_builtin;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
@@ -67,6 +69,8 @@ pub(crate) struct Release {
     component: Vec<u8>,
     pub config: Option<Config>,
     is_trusted: bool,
+    /// Whether it is known to read stream labels.
+    reads_labels: bool,
 }
 
 pub(crate) async fn run(client: &AdminClient, env: &Env, args: &DeployArgs, as_json: bool) -> Result<()> {
@@ -172,6 +176,9 @@ fn build_and_test(
 
     let is_update = stored(cluster, &cluster.active).is_some_and(|active| active.name == name);
     let inherited = if is_update { Config::new(&cluster.settings.config) } else { Config::default() };
+    let configured = policy.without_console().trial(source.config.as_ref().unwrap_or(&inherited));
+    let reads_labels = configured.is_ok_and(|trial| !trial.label_keys().is_empty());
+
     scenarios::keep_for(&mut scenarios, &policy.description().name);
     let runner = Runner {
         source: &source,
@@ -183,7 +190,7 @@ fn build_and_test(
     run_scenarios(&runner, &scenarios, report)?;
 
     let component = if digest == built { component } else { Vec::new() };
-    Ok(Release { name, digest, component, config: source.config, is_trusted })
+    Ok(Release { name, digest, component, config: source.config, is_trusted, reads_labels })
 }
 
 /// The cluster's own default policy, if `digest` is that of any release. They all decide alike, and the nodes of an
@@ -258,6 +265,17 @@ fn warn_of_dropped_config(list: &PolicyList, release: &Release) {
     }
 }
 
+/// The server checks this too, but a node of 0.2.0 cannot tell that a policy reads labels.
+async fn require_labels(client: &AdminClient) -> Result<()> {
+    let UpgradeStatus { cluster_version, .. } = decode(&client.get("/admin/upgrade").await?)?;
+    ensure!(
+        cluster_version >= V23,
+        "a policy that reads stream labels requires cluster version {V23}, but the cluster is at {cluster_version}: \
+         upgrade all nodes and run `headwater upgrade finalize`"
+    );
+    Ok(())
+}
+
 impl Release {
     fn is_new(&self, before: &PolicyList) -> bool {
         !self.component.is_empty() && stored(before, &self.digest).is_none()
@@ -270,6 +288,9 @@ impl Release {
         before: &PolicyList,
         temporary: bool,
     ) -> Result<()> {
+        if self.reads_labels {
+            require_labels(client).await?;
+        }
         if self.is_new(before) { self.push(client, temporary).await } else { Ok(()) }
     }
 
