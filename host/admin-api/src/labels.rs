@@ -42,7 +42,7 @@ pub struct LabelResult {
     pub labels: BTreeMap<String, String>,
     /// The labels that it has from shorter prefixes, without those that it overrides.
     pub inherited: BTreeMap<String, String>,
-    /// What the change does to existing streams. Null if it cannot affect any, or was forced without a dry run.
+    /// What the change does to existing streams. Null if it cannot affect any, or was forced and could not be tried.
     #[schema(required)]
     pub impact: Option<LabelImpact>,
     /// The nodes that did not confirm the change in time. Each has it once it is in contact with the leader.
@@ -56,10 +56,12 @@ pub struct LabelImpact {
     pub streams: u64,
     /// Whether the prefix has more.
     pub is_sample: bool,
-    /// Those that get a node before the change, and none after it.
+    /// Those that get a node before the change and none after it, now or once every node is in service.
     pub stranded: u64,
     /// Up to 5 of those.
     pub examples: Vec<RegressionExample>,
+    /// The others that get no node after the change. They get none before it either.
+    pub already_stranded: u64,
     /// Those that are open on a node that the change forbids, and have another to go to.
     pub moving: u64,
 }

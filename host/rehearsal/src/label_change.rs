@@ -8,6 +8,7 @@ use headwater_node_admin_api::labels::LabelImpact;
 use headwater_node_admin_api::rehearsal::RegressionExample;
 use headwater_node_metadata::{Effective, NodeId, Stream, View};
 use headwater_node_policy::{Planner, Policies};
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -26,7 +27,8 @@ pub fn label_change(
     has_time: &dyn Fn() -> bool,
 ) -> LabelImpact {
     let planner = Planner(policies);
-    let candidates = before.choices();
+    // During an outage a stream has no node anyway, which must not let a misspelled label pass.
+    let repaired = LazyCell::new(|| [before, after].map(with_all_nodes_in_service));
     let (streams, is_sample) = streams_to_try(after, prefix);
     let mut impact = LabelImpact { is_sample, ..LabelImpact::default() };
 
@@ -39,22 +41,31 @@ pub fn label_change(
 
         let (released, trigger) = as_released(&stream);
         let proposer = stream.ownership.last_node().unwrap_or(here);
-        let decision = after.decide(&planner, proposer, &released, &candidates, trigger);
+        let decide = |view: &View| view.decide(&planner, proposer, &released, &view.choices(), trigger);
+        let has_node = |view: &View| decide(view).node.is_some();
+
+        let decision = decide(after);
         if decision.node.is_some() {
             if let Effective::Opened(owner) = after.effective(&stream)
                 && after.permits(&planner, &stream, owner.node).is_err()
             {
                 impact.moving += 1;
             }
-        } else if before.decide(&planner, proposer, &released, &candidates, trigger).node.is_some() {
+        } else if has_node(before) || repaired.each_ref().map(has_node) == [true, false] {
             impact.stranded += 1;
             if impact.examples.len() < MAX_EXAMPLES {
                 let input = stream.name.to_string();
                 impact.examples.push(RegressionExample { input, reason: decision.reason.to_string() });
             }
+        } else {
+            impact.already_stranded += 1;
         }
     }
     impact
+}
+
+fn with_all_nodes_in_service(view: &View) -> View {
+    view.nodes().fold(view.clone(), |view, node| view.with_node_in_service(node.id))
 }
 
 /// The streams, and whether they are a sample. Those that differ most come first, because the time may not suffice.

@@ -398,7 +398,8 @@ fn refused_streams(view: &View) -> Option<Finding> {
         "the policy {} permits no available node for {list}{reason}",
         policy_label(view, active.policy)
     );
-    let remedy = "start, undrain or label a node, or correct the policy. `headwater rebalance --status` lists the reasons";
+    let remedy = "start, undrain or label a node, or correct the prefix's labels or the policy. \
+                  `headwater rebalance --status` lists the reasons";
     Some(error(STREAMS_REFUSED, message, remedy))
 }
 

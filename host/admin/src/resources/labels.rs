@@ -20,6 +20,8 @@ use std::time::Duration;
 
 /// The time in which the streams of a prefix are tried.
 const CHECK_TIME: Duration = Duration::from_secs(2);
+/// A forced change may be a repair, so it waits no longer for its report.
+const FORCED_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Get the labels of a prefix and of the prefixes below it
 #[utoipa::path(
@@ -101,8 +103,11 @@ pub(crate) async fn change(
         view = current_view(&state).await?;
     }
     let impact = if force {
+        let check = async { rehearse(&state, &view, &preview(&view, &change)?, &change.prefix).await };
+        let impact = state.env.timeout(FORCED_CHECK_TIMEOUT, check).await;
+
         propose(&state, state.controller.label_command(&view, change.clone(), None).await).await?;
-        None
+        impact.and_then(Result::ok).flatten()
     } else {
         change_unless_stranding(&state, view, &change).await?
     };
@@ -191,8 +196,8 @@ fn refuse_stranding(prefix: &str, impact: Option<&LabelImpact>) -> Result<(), Pr
     let Some(impact) = impact else { return Ok(()) };
     let Some(example) = impact.examples.first() else { return Ok(()) };
     Err(Problem::conflict(format!(
-        "the new labels of {prefix}/ would leave {} without a node, such as {}: {}. Nothing was changed. Provide such \
-         a node first, or use --force (`force` in the API)",
+        "the new labels of {prefix}/ would leave {} without a node, such as {}: {}. Nothing was changed. Correct the \
+         labels, provide a node for them, or use --force (`force` in the API)",
         impact.share(impact.stranded),
         example.input,
         example.reason

@@ -4,10 +4,11 @@ use crate::client::{AdminClient, decode};
 use crate::output::format::sanitize;
 use crate::output::{out, print_json, print_table};
 use crate::paths;
-use anyhow::Result;
+use anyhow::{Context, Result};
 use headwater_node_admin_api::labels::{
     LabelImpact, LabelQuery, LabelReport, LabelRequest, LabelResult, MAX_LIMIT, PrefixLabels,
 };
+use http::StatusCode;
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -51,7 +52,12 @@ pub(crate) async fn add_remaining_pages(client: &AdminClient, report: &mut Label
 }
 
 pub(crate) async fn change(client: &AdminClient, request: &LabelRequest, as_json: bool) -> Result<()> {
-    let body = client.submit(PATH, request).await?;
+    let (status, body) = client.try_submit(PATH, request).await?;
+    if status == StatusCode::NOT_FOUND {
+        return body.map(drop).context("labels of prefixes need nodes of release 0.3.0 or later");
+    }
+
+    let body = body?;
     let result: LabelResult = decode(&body)?;
     if as_json {
         print_json(&body);
@@ -84,11 +90,20 @@ fn print_prefix(prefix: &str, labels: &Labels, inherited: &Labels) {
 
 fn print_impact(impact: &LabelImpact, is_dry_run: bool) {
     let will = if is_dry_run { "would" } else { "will" };
-    if is_dry_run {
-        note!("{} would be left without a node", impact.share(impact.stranded));
+    if is_dry_run || impact.stranded > 0 {
+        note!("{} {will} be left without a node", impact.share(impact.stranded));
     }
     for example in &impact.examples {
         note!("  {}: {}", paths::display(&example.input), sanitize(&example.reason));
+    }
+    if impact.already_stranded > 0 {
+        note!(
+            "warning: {} had no node before, and {will} still have none",
+            impact.share(impact.already_stranded)
+        );
+    }
+    if impact.stranded + impact.already_stranded > 0 {
+        note!("those that are open {will} be served by their present node until they are released");
     }
     if impact.moving > 0 {
         note!("{} {will} move to another node", impact.share(impact.moving));
