@@ -12,6 +12,8 @@ use headwater_policy_sdk::v3::report::Condition;
 // These bound the size of an index, and the fuel of a lookup.
 const MAX_RULES: usize = 128;
 const MAX_KEYS: usize = 8;
+/// The host's limit.
+const MAX_VALUE_BYTES: usize = 128;
 /// Bounds the fuel of the checks.
 const MAX_COMBINATIONS: usize = 256;
 
@@ -54,6 +56,12 @@ impl Index {
             let entry = self.entry(term.get(0));
             bits::add(&mut entry.conditional, rule);
             for value in term.iter().skip(1) {
+                if value.is_empty() || value.len() > MAX_VALUE_BYTES || value.iter().any(u8::is_ascii_control)
+                {
+                    return Err(when.must(&format!(
+                        "have values that a label can have: 1 to {MAX_VALUE_BYTES} bytes without control characters"
+                    )));
+                }
                 entry.accepting.push((value.to_vec()..[value, &[0]].concat(), rule));
             }
         }

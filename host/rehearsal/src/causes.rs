@@ -1,7 +1,7 @@
 //! Suggests why a policy fails its rehearsal. The verdict never depends on this.
 
 use super::Findings;
-use headwater_node_admin_api::rehearsal::RegressionKind;
+use headwater_node_admin_api::rehearsal::{RegressionExample, RegressionKind};
 use headwater_node_metadata::{Needs, View};
 use std::collections::BTreeSet;
 
@@ -18,11 +18,17 @@ pub fn likely_causes(next: &View, streams: &Findings, requests: &Findings) -> Ve
             causes.push("a bug in the policy; `headwater policy log` lists the failed calls".to_owned());
             continue;
         }
-        if next.asked_policy().is_some_and(|policy| policy.needs.labels) {
+        if streams.lacks_labels {
+            causes.push(
+                "a stream lacks a label that the policy reads; first run `headwater label PREFIX KEY=VALUE`"
+                    .to_owned(),
+            );
+        } else if next.asked_policy().is_some_and(|policy| policy.needs.labels) {
             let nodes = next.candidates(Needs { labels: true, load: false });
             let labels =
                 nodes.iter().flat_map(|node| &node.labels).map(|(key, value)| format!("{key}={value}"));
-            causes.push(label_cause(regression.examples.iter().map(|it| &*it.reason), &labels.collect()));
+            let wanted = regression.examples.iter().flat_map(|example| wanted_labels(next, example));
+            causes.push(label_cause(wanted, &labels.collect()));
         } else if regression.count == streams.cursor.tried {
             causes
                 .push("the policy refuses every stream; if it needs labels, it must request them".to_owned());
@@ -39,12 +45,21 @@ fn header_cause(header: &str) -> String {
     )
 }
 
-/// Names the `key=value` words of the policy's reasons that are not among `labels`.
-fn label_cause<'a>(reasons: impl Iterator<Item = &'a str>, labels: &BTreeSet<String>) -> String {
-    let words =
-        reasons.flat_map(|reason| reason.split(|c: char| !c.is_alphanumeric() && !"=-_./".contains(c)));
+/// The `key=value` words of a refusal. A key that the stream has and no node has only selects the rule.
+fn wanted_labels<'a>(view: &View, example: &'a RegressionExample) -> Vec<&'a str> {
+    let name = example.input.split(' ').next().unwrap_or_default();
+    let own = view.stream_labels(name);
+    let is_of_nodes =
+        |key: &str| own.get(key).is_none() || view.nodes().any(|node| node.labels.contains_key(key));
+
+    let words = example.reason.split(|c: char| !c.is_alphanumeric() && !"=-_./".contains(c));
     let words = words.map(|word| word.trim_matches(['=', '.']));
-    let missing: BTreeSet<_> = words.filter(|word| word.contains('=') && !labels.contains(*word)).collect();
+    words.filter(|word| word.split_once('=').is_some_and(|(key, _)| is_of_nodes(key))).collect()
+}
+
+/// Names the `wanted` labels that are not among `labels`.
+fn label_cause<'a>(wanted: impl Iterator<Item = &'a str>, labels: &BTreeSet<String>) -> String {
+    let missing: BTreeSet<_> = wanted.filter(|label| !labels.contains(*label)).collect();
     let listed = labels.iter().map(String::as_str).take(MAX_LISTED_LABELS);
     let listed = Vec::from_iter(listed.chain((labels.len() > MAX_LISTED_LABELS).then_some("..."))).join(", ");
     let present = if labels.is_empty() { "no labels" } else { &listed };

@@ -76,6 +76,7 @@ pub fn placements(
                 completed.any(|view| first_node(&planner, &view, &case.stream, proposer).is_some())
             };
             let is_guess = case.is_made_up && (!is_expected || lacks_labels());
+            findings.lacks_labels = findings.lacks_labels || (!case.is_made_up && lacks_labels());
             add_regression(findings, &case, situation, &decision, is_guess);
         } else if let Some((lost, decision)) = outage {
             add_outage(findings, next, &case, &lost, &decision);

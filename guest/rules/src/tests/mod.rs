@@ -453,6 +453,8 @@ fn errors_name_the_line_and_the_cause() {
             (0..9).map(|n| route(&format!("when.k{n} = 'b'\n"))).collect(),
             "line 18: the rules of one kind name",
         ),
+        (place("when.a = ''"), "line 3: `when` must have values that a label can have"),
+        (route(&format!("when.a = ['b', '{}']", "c".repeat(129))), "line 2: `when` must have values"),
         (place("same = []"), "line 3: `same` must not be an empty list"),
         (place("same = { region = 'eu' }"), "line 3: `same` must list the keys of labels"),
         (place("same = 'region=eu'"), "line 3: `same` must list the keys of labels"),

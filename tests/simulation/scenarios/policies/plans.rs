@@ -80,6 +80,10 @@ fn a_rehearsal_tries_the_labels_of_tenants_without_streams() {
         deploy_rules(cluster, &[rooms, &file].concat(), "", 1, &["/t/globex/rooms/example (if created)"])
             .await?;
 
+        // `plan` is no label that a node needs.
+        let gold = file.replace("same = ['region', 'pool']", "same = 'region'\nrequire.pool = 'gold'");
+        deploy_rules(cluster, &gold, "", 1, &["no available node has the label pool=gold;"]).await?;
+
         let stricter = file.replace("= 'suspended'", "= ['suspended', 'overdue']");
         deploy_rules(cluster, &stricter, "", 0, &["rejects appends to and creates of `/t/globex/example`"])
             .await
