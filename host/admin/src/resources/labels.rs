@@ -78,6 +78,12 @@ pub(crate) async fn change(
     Json(request): Json<LabelRequest>,
 ) -> Result<Json<LabelResult>, Problem> {
     let LabelRequest { prefix, set, remove, force, dry_run } = request;
+    // Once it is canonical, a template that was not filled in looks like any other name.
+    if prefix.contains(['{', '}']) {
+        return Err(Problem::bad(
+            "a prefix has no placeholders: name one tenant or their parent, or write braces as %7B and %7D",
+        ));
+    }
     let prefix = without_slash(&canonical(&prefix)?).to_owned();
     audit.subject(Subject::Prefix(format!("{prefix}/")));
 
