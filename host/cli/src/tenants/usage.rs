@@ -14,6 +14,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 const COLUMNS: [&str; 7] =
     ["PREFIX", "STREAMS", "BYTES", "MAX STREAMS", "MAX BYTES", "MAX LIVE READERS", "FULL"];
+const RATE_COLUMNS: [&str; 2] = ["MAX REQUESTS/S", "MAX BYTES/S"];
 const TRAFFIC_COLUMNS: [&str; 4] = ["APPENDED", "READ", "REQUESTS", "SINCE"];
 
 #[derive(Args)]
@@ -73,6 +74,11 @@ fn print(page: &UsagePage, only_total: bool) {
     let mut rows = Vec::from_iter(segments.iter().map(|usage| row(usage, "")));
     rows.push(row(&page.total, if only_total { "" } else { " (total)" }));
 
+    let mut quotas = all().filter_map(|usage| usage.quota);
+    if quotas.any(|quota| quota.request_rate.is_some() || quota.byte_rate.is_some()) {
+        columns.extend(RATE_COLUMNS);
+        rows.iter_mut().zip(all()).for_each(|(row, usage)| row.extend(rates(usage)));
+    }
     if all().any(|usage| usage.requests.is_some()) {
         columns.extend(TRAFFIC_COLUMNS);
         rows.iter_mut().zip(all()).for_each(|(row, usage)| row.extend(traffic(usage)));
@@ -85,6 +91,11 @@ fn print(page: &UsagePage, only_total: bool) {
     if page.next.is_some() && !only_total {
         note!("showing the first {} segments; --json prints all", segments.len());
     }
+}
+
+fn rates(usage: &Usage) -> [String; 2] {
+    let quota = usage.quota.unwrap_or_default();
+    [cell(quota.request_rate), cell(quota.byte_rate.map(byte_size))]
 }
 
 fn traffic(usage: &Usage) -> [String; 4] {
