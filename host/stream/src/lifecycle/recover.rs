@@ -178,11 +178,6 @@ impl Inner {
         }
 
         let server = store.wal_server().await?;
-        // Below version 17 no session recorded its server, so the lack of one is no sign of a failover.
-        if server.is_some() && written.is_none() && has_only_streams_before_v17(&view, session) {
-            return Ok(());
-        }
-
         if let Some(server) = server.filter(|server| Some(*server) != written) {
             tracing::warn!(
                 %session, streams = view.open_count(session), ?written, ?server,
@@ -383,10 +378,4 @@ impl Inner {
             None => Ok(()),
         }
     }
-}
-
-/// Whether the session had streams open, and all were created before the cluster had a salt.
-fn has_only_streams_before_v17(view: &View, session: Session) -> bool {
-    let salt = view.offset_salt();
-    view.open_count(session) > 0 && view.open_in(session).all(|id| salt.key(id) == id.0)
 }
