@@ -10,7 +10,7 @@ use headwater_harness::sse::Events;
 use headwater_harness::tools::release_binary;
 use headwater_harness::wait::WAIT_TIMEOUT;
 use headwater_harness::{Cluster, Node, eventually, placed_stream, reads_everywhere, run, transfer};
-use headwater_node_metadata::version::{LATEST, V16};
+use headwater_node_metadata::version::LATEST;
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::path::PathBuf;
@@ -68,13 +68,6 @@ impl Rollout {
             placed_stream(&self.cluster, node, &format!("/{kind}/{step}")).await?;
         }
         self.cluster.client().delete(node.url(&format!("/deleted/{step}"))).follow().await?.expect(204)?;
-        if build == Build::Previous && self.version < V16 {
-            // The release must not take a trim for another request. `verify` reads the stream.
-            let (client, kept) = (self.cluster.client(), node.url(&format!("/kept/{step}")));
-            let head = client.head(&kept).follow().await?;
-            let trim = format!("{kept}/__ds/trim?before={}", head.next_offset().context("no offset")?);
-            client.post(trim).send().await?.expect(404)?;
-        }
         self.load.progress(200).await?;
         self.check_replicas().await
     }

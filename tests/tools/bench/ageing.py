@@ -13,6 +13,8 @@ CHATS_PER_DAY = 1_000_000
 CHAT = bytes(ord("a") + position % 26 for position in range(20_000))
 # Tokens arrive in this many appends, a second apart.
 APPENDS = 4
+# The cluster version of the last release.
+BASELINE_VERSION = 22
 STORE_REQUESTS = "puts", "gets", "lists", "deletes"
 
 
@@ -97,10 +99,11 @@ async def erasures(settings: Settings) -> AsyncIterator[Row]:
     """Six erasures, with a thousandth of the chats deleted before each."""
     chats = settings.streams or 30_000
     with Testbed() as testbed:
-        options = ("--sample-every=1", "--cluster-version=17" if settings.baseline else "")
-        _, names = await aged(
-            testbed, settings, "chats", chats / CHATS_PER_DAY, *filter(None, options)
-        )
+        options = ["--sample-every=1"]
+        if settings.baseline:
+            options.append(f"--cluster-version={BASELINE_VERSION}")
+
+        _, names = await aged(testbed, settings, "chats", chats / CHATS_PER_DAY, *options)
         [node] = await testbed.cluster(settings.baseline or settings.binary, 1)
         random.Random(1).shuffle(names)
         for _ in range(6):
