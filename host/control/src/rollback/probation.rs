@@ -5,7 +5,9 @@
 
 use crate::Controller;
 use headwater_node_metadata::decision::{Event, Harm};
-use headwater_node_metadata::{Command, NodeId, Ownership, Placement, Stream, StreamId, View};
+use headwater_node_metadata::{
+    Command, NodeId, Ownership, Placement, Stream, StreamId, View, canonical_name,
+};
 use headwater_node_policy::{Planner, Purpose};
 use std::sync::Arc;
 use std::time::Duration;
@@ -90,8 +92,19 @@ fn regression(
     let stream = Stream { ownership, ..Stream::clone(view.stream(id)?) };
     let harm = |view: &View| Harm::of(&view.decide(placement, me, &stream, &view.choices(), event.trigger));
     let decision = &event.decision;
+    if !decision.failed && is_relabelled(view, placement, &stream) {
+        return None;
+    }
+
     // A refusal is repeated, because a node that both policies lacked may have returned since.
     let actual = if decision.failed { Harm::of(decision) } else { harm(view) };
     let verb = if decision.failed { "failed on" } else { "refused" };
     (actual > harm(previous)).then(|| format!("on probation, it {verb} {}: {}", stream.name, decision.reason))
+}
+
+/// Whether the policy sees labels that the stream got after the activation. Otherwise one mistyped signup would roll
+/// back the rules of all tenants.
+fn is_relabelled(view: &View, placement: &dyn Placement, stream: &Stream) -> bool {
+    let changed_at = view.labels_changed_at(&canonical_name(&stream.name));
+    changed_at.is_some_and(|index| index > view.active_policy().index) && view.inputs(placement).stream_labels
 }

@@ -106,7 +106,7 @@ impl State {
     }
 
     /// The log index of the last change of a prefix that covers a canonical name and still has labels.
-    pub(crate) fn labels_changed_at(&self, name: &str) -> Option<u64> {
+    pub fn labels_changed_at(&self, name: &str) -> Option<u64> {
         self.labels.covering(name).map(|labelled| labelled.changed).max()
     }
 

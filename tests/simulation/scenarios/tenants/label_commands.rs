@@ -94,6 +94,28 @@ fn labels_are_merged_inherited_and_listed() {
 }
 
 #[test]
+fn a_mistyped_signup_ends_no_probation() {
+    scenario(async |cluster| {
+        start(cluster, 1).await?;
+        label(cluster, "1 region=eu", 0, &[]).await?;
+        label(cluster, "/t/early/ region=mars", 0, &[]).await?;
+        cluster.write_operator_file("rules.toml", RULES)?;
+        cluster.command(1, &["policy", "deploy", "rules.toml", "--force", "--probation", "5m"]).await?;
+        label(cluster, "/t/late/ region=mars", 0, &[]).await?;
+
+        // Only the tenant that the policy met on its activation counts against it.
+        for (path, is_on_probation) in [("/t/late/chat", true), ("/t/early/chat", false)] {
+            cluster.create(1, path).await;
+            assert_eq!(cluster.follow(1, http::Method::POST, path, "x").await.status, 503);
+
+            sleep_ms(2_000).await;
+            assert_eq!(cluster.parts(1).metadata.view().probation().is_some(), is_on_probation, "{path}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn bad_input_and_dry_runs_change_nothing() {
     scenario(async |cluster| {
         start(cluster, 1).await?;
@@ -104,6 +126,7 @@ fn bad_input_and_dry_runs_change_nothing() {
             ("/t/ --dry-run", 2, "required"),
             ("1 a=1 --force", 2, "only for a prefix"),
             ("/t/*/ a=1", 1, "wildcards"),
+            ("/t/{tenant}/ a=1", 1, "no placeholders"),
             ("/t/../ a=1", 1, "`..`"),
             ("/t/ a<b=1", 1, "key"),
             ("/t/ a=", 1, "value"),
@@ -159,10 +182,16 @@ fn only_a_change_that_newly_strands_streams_is_refused() {
         label(cluster, "/t/acme/ region=eu --dry-run", 0, &["1 of 1 stream would move"]).await?;
         assert_eq!(report(cluster, "prefix=/t/acme/").await?["labels"], json!({}));
 
-        label(cluster, "/t/acme/ region=mars --force", 0, &[]).await?;
-        label(cluster, "/t/acme/ status=suspended", 0, &[]).await?;
+        label(cluster, "/t/acme/ region=mars --force", 0, &["will be left", "until they are released"])
+            .await?;
+        label(cluster, "/t/acme/ status=suspended", 0, &["1 of 1 stream had no node before"]).await?;
         label(cluster, "/t/acme/ region=eu", 0, &["will move"]).await?;
         until(|| cluster.owner(1, "/t/acme/a") == Some(1)).await;
+
+        // While the tenant's only node is out of service, a misspelling is still refused, and a suspension is not.
+        cluster.command(1, &["drain", "1"]).await?;
+        label(cluster, "/t/acme/ region=ue", 1, &refusal).await?;
+        label(cluster, "/t/acme/ --remove status", 0, &["had no node before"]).await?;
         Ok(())
     });
 }
