@@ -1,5 +1,6 @@
 //! Access tokens and the keys of signed URLs. The rules are in `apply/access.rs`.
 
+use crate::command::Command;
 use crate::digest::{EntryHash, Sums, hash};
 use crate::model::Digest;
 use crate::state::State;
@@ -13,6 +14,8 @@ use std::sync::Arc;
 pub(crate) const MAX_TOKENS: usize = 10_000;
 /// The permission bits that version 15 knows. Its builds would ignore any other, even a restriction.
 pub(crate) const V15_PERMISSIONS: u32 = 0b11_1111;
+/// The permission bits that version 16 knows. Version 23 adds those for the admin API.
+pub(crate) const V16_PERMISSIONS: u32 = 0b1111_1111;
 
 /// Identifies a token. It is not secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -54,13 +57,32 @@ pub struct Token {
     pub expires_ms: Option<u64>,
 }
 
-/// What one token may use of one node per second.
+/// What a token or a prefix may use of one node per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RateLimits {
     /// Requests.
     pub requests: Option<NonZeroU64>,
     /// Bytes of request and response bodies.
     pub bytes: Option<NonZeroU64>,
+}
+
+/// The stored token with which a change was made. It outlives that token.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Author {
+    /// Its id.
+    pub token: TokenId,
+    /// Its name.
+    pub name: Option<String>,
+}
+
+/// Quotes and escapes the name, so that it cannot pose as part of a sentence.
+impl fmt::Display for Author {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.name {
+            Some(name) => write!(f, "token {} {name:?}", self.token),
+            None => write!(f, "token {}", self.token),
+        }
+    }
 }
 
 /// A key that signs read URLs.
@@ -78,7 +100,7 @@ impl fmt::Debug for UrlKey {
     }
 }
 
-/// A change to the tokens or keys.
+/// A change to the tokens or keys, or one that was made with a token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccessCommand {
     /// Stores a token. If the table is full, expired tokens are dropped first.
@@ -87,6 +109,28 @@ pub enum AccessCommand {
     RevokeToken(TokenId),
     /// Adds the key with this number if it is the next one, and keeps only its predecessor.
     AddUrlKey(u64, UrlKey),
+    /// Applies a change of the policies, and names its author in the audit trail.
+    Authored(Author, Box<Command>),
+}
+
+impl Command {
+    /// Adds an author, if this command can appear in the audit trail.
+    pub fn authored_by(self, author: Author) -> Command {
+        use Command::*;
+        let is_audited = self.as_activate().is_some()
+            || matches!(self, PutPolicy { .. } | RefusePolicy { .. } | RemovePolicy { .. })
+            || matches!(self, ChangePlacement(_) | LimitFaults { .. } | RollBackPolicy { .. })
+            || matches!(self, ShadowPolicy { .. } | ShadowConfigured { .. });
+        if is_audited { Access(AccessCommand::Authored(author, Box::new(self))) } else { self }
+    }
+
+    /// The command that is applied. Code that looks for a change of the policies must use this.
+    pub fn without_author(&self) -> &Command {
+        match self {
+            Command::Access(AccessCommand::Authored(_, command)) => command,
+            _ => self,
+        }
+    }
 }
 
 impl EntryHash<TokenId> for Arc<Token> {

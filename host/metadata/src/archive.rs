@@ -65,11 +65,14 @@ impl Command {
             Open { .. } | OpenChecked { .. } | Release { .. } | ReleaseWithRenewal { .. } => vec![],
             Transfer { .. } | TransferChecked { .. } | SetAutoRebalance(_) | EndEvacuation { .. } => vec![],
             CompleteTransfer { .. } | CancelTransfer { .. } | GiveUp { .. } | AcceptLoss { .. } => vec![],
+            // Usage.
+            AddUsage(_) => vec![],
             // Deletion.
+            SetHold { .. } | SetTtl { .. } | ExpireStream { .. } => vec![],
             DeleteStream { .. } | Trim { .. } | DropRuns { .. } | SetRetention { .. } => vec![],
             Forget { .. } | Erasure(_) | PruneArchive(_) | Pin(_) => vec![],
             // Policies and settings.
-            ChangePlacement(_) => vec![],
+            ChangePlacement(_) | SetLabels { .. } => vec![],
             PutPolicy { .. } | RefusePolicy { .. } | RemovePolicy { .. } | LimitFaults { .. } => vec![],
             ActivatePolicy { .. } | ActivateConfigured { .. } | ActivateOnProbation { .. } => vec![],
             ShadowPolicy { .. } | ShadowConfigured { .. } | RollBackPolicy { .. } => vec![],

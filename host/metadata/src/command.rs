@@ -344,7 +344,7 @@ pub enum Command {
     PlaceDecided {
         /// The stream.
         stream: StreamId,
-        /// The proposer's `State::constraints_index`.
+        /// The proposer's `State::basis`.
         basis: u64,
         /// The decision.
         decision: Decision,
@@ -358,7 +358,7 @@ pub enum Command {
         stream: StreamId,
         /// Its epoch.
         epoch: StreamEpoch,
-        /// The proposer's `State::constraints_index`.
+        /// The proposer's `State::basis`.
         basis: u64,
     },
     /// `Transfer` to a node that the policy permits or an operator forces.
@@ -369,7 +369,7 @@ pub enum Command {
         epoch: StreamEpoch,
         /// The next owner.
         target: NodeId,
-        /// The proposer's `State::constraints_index`.
+        /// The proposer's `State::basis`.
         basis: u64,
         /// Why the stream moves.
         trigger: Trigger,
@@ -522,11 +522,49 @@ pub enum Command {
     },
     /// Records that no stream has to leave a forbidden node any more.
     EndEvacuation {
-        /// The `State::constraints_index` under which the proposer found that.
+        /// The `State::evacuation_index` at which the proposer found that. Later changes of prefixes stay pending.
         basis: u64,
     },
     /// Changes the policy, its fault limit and nodes' slots and labels at once.
     ChangePlacement(Box<crate::PlacementChange>),
+    /// Places or releases a hold.
+    SetHold {
+        /// The canonical prefix, without a trailing slash.
+        prefix: String,
+        /// False releases it.
+        is_held: bool,
+    },
+    /// Replaces a stream's TTL or expiry time.
+    SetTtl {
+        /// The stream.
+        stream: StreamId,
+        /// The new TTL. With `None`, the stream does not expire.
+        seconds: Option<u64>,
+        /// The current time in Unix milliseconds. It starts a new TTL window.
+        now_ms: u64,
+    },
+    /// `DeleteStream` because the stream has expired. It is rejected if the TTL has been set since.
+    ExpireStream {
+        /// The stream.
+        stream: StreamId,
+        /// The expected stream epoch.
+        epoch: StreamEpoch,
+        /// The expiry by which the proposer judged.
+        expiry: Expiry,
+        /// The last use that it knew of, in Unix milliseconds.
+        touched_ms: u64,
+    },
+    /// Adds the proposer's counts to the totals of prefixes.
+    AddUsage(crate::metering::Report),
+    /// Sets and removes labels of a prefix.
+    SetLabels {
+        /// The prefix and its labels.
+        change: crate::LabelChange,
+        /// The log index of an activation whose placement ignores labels. Under it, no evacuation starts.
+        ignored_by: Option<u64>,
+        /// The `State::label_basis` on which the change was judged. It is rejected if that differs by now.
+        basis: Option<Digest>,
+    },
 }
 
 /// The parameters of a new stream.
@@ -857,6 +895,15 @@ pub enum Rejection {
     /// A quota leaves no room for a new stream.
     #[error(transparent)]
     QuotaExceeded(crate::tenant::QuotaExceeded),
+    /// A hold forbids a deletion or a trim.
+    #[error(transparent)]
+    Held(crate::hold::Held),
+    /// The proposer of an expiry has missed a change of the TTL.
+    #[error("the stream's TTL was changed, so it has not expired")]
+    Renewed,
+    /// The command is malformed. The text is part of the format, as for `TooLarge`.
+    #[error("{0}")]
+    Invalid(String),
 }
 
 /// The state of a session.

@@ -98,7 +98,7 @@ pub fn sha256(bytes: &[u8]) -> Digest {
     Digest(Sha256::digest(bytes).into())
 }
 
-fn sha(tag: &'static str, value: &impl Serialize) -> [u8; 32] {
+pub(crate) fn sha(tag: &'static str, value: &impl Serialize) -> [u8; 32] {
     let mut sha = Sha256::new_with_prefix(tag);
     sha.update([0]);
     let mut buffer = [0; 768];

@@ -134,13 +134,6 @@ impl EntryHash<NodeId> for Reported {
     }
 }
 
-/// An approval.
-impl EntryHash<StreamId> for NodeId {
-    fn hash_entry(&self, stream: &StreamId) -> Sums {
-        Sums { placement: hash("approval", &(stream, self)), ..Sums::default() }
-    }
-}
-
 /// An object awaiting deletion.
 impl EntryHash<ObjectKey> for () {
     fn hash_entry(&self, object: &ObjectKey) -> Sums {

@@ -17,8 +17,10 @@
 //! - `subscription/`: subscription types, commands, indexes and path matching
 //! - `access.rs`: access tokens and the keys of signed URLs
 //! - `defaults.rs`: the settings of new streams, by prefix
+//! - `prefix_labels/`: the labels of prefixes, which policies can see
 //! - `closing.rs`: close timers and close reasons
-//! - `tenant.rs`: usage and quotas, by prefix
+//! - `hold.rs`: prefixes whose data must be kept
+//! - `tenant.rs`, `metering.rs`: usage, quotas and the totals of traffic, by prefix
 //! - `flags.rs`, `labels.rs`: which `--slots` and `--label` flags apply when a node restarts
 //! - `health.rs`: nodes that are set aside, and lease bounds
 //! - `salt.rs`, `wal_server.rs`: keep offsets from naming other bytes in another cluster or after a database failover
@@ -44,14 +46,18 @@ pub mod erasure;
 mod extension;
 mod flags;
 pub mod health;
+mod hold;
+mod label_basis;
 mod labels;
 pub mod least_ratio;
+pub mod metering;
 pub mod model;
 mod names;
 pub mod objects;
 mod pin;
 pub mod placement;
 mod placement_change;
+mod prefix_labels;
 mod records;
 mod removal;
 mod retention;
@@ -83,10 +89,12 @@ pub use closing::{
 pub use command::*;
 pub use defaults::{Defaults, DefaultsExtension, MAX_DEFAULTS};
 pub use digest::{Digests, sha256};
+pub use hold::{Held, Hold, MAX_HOLDS};
 pub use model::*;
 pub use pin::{BackupRun, Pin, PinCommand};
 pub use placement::*;
 pub use placement_change::{NodeSettings, PlacementBasis, PlacementChange};
+pub use prefix_labels::*;
 pub use records::*;
 pub use runs::Runs;
 pub use salt::OffsetSalt;

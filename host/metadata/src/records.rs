@@ -279,6 +279,18 @@ pub struct Audit {
     pub name: Arc<str>,
     /// The reason for a rejection, or for a rollback on probation. Empty for other changes.
     pub why: Arc<str>,
+    /// Fields of later versions.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub added: AuditExtension,
+}
+
+extension! {
+    /// The added fields of an [`Audit`].
+    #[derive(Eq)]
+    pub struct AuditExtension {
+        /// The stored token with which the change was made, from cluster version 23.
+        1 => pub author: Option<crate::access::Author>,
+    }
 }
 
 /// The kind of a policy change.

@@ -11,18 +11,21 @@ use crate::auto_rebalance::AutoRebalance;
 use crate::closing::{Closing, is_unattended};
 use crate::command::Piece;
 use crate::contents::{Dropping, RunTotals};
-use crate::decision::{Deployment, Forced, Groups, History};
+use crate::decision::{Approval, Deployment, Forced, Groups, History, Relabelled};
 use crate::defaults::{DefaultTtl, Defaults};
 use crate::digest::{Digests, Sum, Sums, Table};
 use crate::entry_hash::hash_scalars;
 use crate::erasure::{Mark, RemnantKey, RemnantRow, Schedule, has_trimmed_run};
 use crate::flags::Flags;
 use crate::health::{Health, LeaseBound};
+use crate::hold::Hold;
 use crate::labels::OverriddenLabels;
+use crate::metering::{Metered, Reporter};
 use crate::model::*;
 use crate::names::Names;
 use crate::objects::{ObjectRange, References};
 use crate::pin::{LastRun, Pin};
+use crate::prefix_labels::PrefixLabels;
 use crate::records::*;
 use crate::removal::Removal;
 use crate::retention::{TrimEntry, TrimSchedule};
@@ -54,9 +57,13 @@ pub struct State {
     pub(crate) active: Active,
     pub(crate) deployment: Deployment,
     /// The node that may open each stream under the current constraints.
-    pub(crate) approvals: Table<StreamId, NodeId>,
+    pub(crate) approvals: Table<StreamId, Approval>,
     /// The forced transfers under the current constraints. From cluster version 23.
     pub(crate) forced: Table<StreamId, Forced>,
+    /// From cluster version 23.
+    pub(crate) labels: PrefixLabels,
+    /// The prefixes whose streams may have to leave their nodes, because their labels have changed.
+    pub(crate) relabelled: Table<Arc<str>, Relabelled>,
     pub(crate) history: History,
     pub(crate) groups: Groups,
     pub(crate) streams: StreamTable,
@@ -97,7 +104,12 @@ pub struct State {
     pub(crate) defaults: Table<String, Defaults>,
     pub(crate) default_ttls: Layer<StreamId, DefaultTtl>,
     pub(crate) closings: Layer<StreamId, Closing>,
+    /// From cluster version 23.
+    pub(crate) holds: Table<String, Hold>,
     pub(crate) quotas: Table<String, Quotas>,
+    /// By prefix, with a trailing slash. From cluster version 23, as is `usage_reporters`.
+    pub(crate) metered: Layer<Arc<str>, Metered>,
+    pub(crate) usage_reporters: Table<NodeId, Reporter>,
     pub(crate) next_subscription: SubscriptionId,
     /// The log index at which a subscription was last created or linked to a stream.
     pub(crate) interests_index: u64,
@@ -204,6 +216,8 @@ impl State {
             deployment: Deployment::default(),
             approvals: Table::new(),
             forced: Table::new(),
+            labels: PrefixLabels::new(),
+            relabelled: Table::new(),
             history: History::new(),
             groups: Groups::new(),
             streams: StreamTable::default(),
@@ -237,7 +251,10 @@ impl State {
             defaults: Table::new(),
             default_ttls: Layer::new(),
             closings: Layer::new(),
+            holds: Table::new(),
             quotas: Table::new(),
+            metered: Layer::new(),
+            usage_reporters: Table::new(),
             next_subscription: SubscriptionId(1),
             interests_index: 0,
             subscriptions: Table::new(),
@@ -270,6 +287,8 @@ impl State {
         sums.add(self.dropping.sums());
         sums.add(self.approvals.sums());
         sums.add(self.forced.sums());
+        sums.add(self.labels.table.sums());
+        sums.add(self.relabelled.sums());
         sums.add(self.history.events.sums());
         sums.add(self.groups.members.sums());
         sums.add(self.ambiguous.sums());
@@ -298,7 +317,10 @@ impl State {
         sums.add(self.defaults.sums());
         sums.add(self.default_ttls.sums());
         sums.add(self.closings.sums());
+        sums.add(self.holds.sums());
         sums.add(self.quotas.sums());
+        sums.add(self.metered.sums());
+        sums.add(self.usage_reporters.sums());
         sums.add(self.subscriptions.sums());
         sums.add(self.original_settings.sums());
         sums.add(self.signing_keys.sums());

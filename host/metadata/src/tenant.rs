@@ -3,7 +3,9 @@
 //! A prefix is a canonical path without a trailing slash, so the root is empty. `/a` covers `/a` and `/a/b`, but
 //! not `/ab`.
 
+use crate::access::RateLimits;
 use crate::digest::{EntryHash, Sums, hash, sha256};
+use crate::extension::{extension, is_default};
 use crate::model::{Digest, Position, Stream};
 use crate::state::{Derived, State};
 use crate::storage::layer::Unhashed;
@@ -38,6 +40,17 @@ pub struct Quota {
     pub bytes: Option<u64>,
     /// Live readers on each node.
     pub live_readers: Option<u64>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    added: QuotaExtension,
+}
+
+extension! {
+    /// The fields that were added to [`Quota`].
+    #[derive(Copy, Eq)]
+    struct QuotaExtension {
+        /// Since version 23.
+        1 => rates: RateLimits,
+    }
 }
 
 /// The quotas that are set on one prefix.
@@ -110,7 +123,17 @@ impl Usage {
 impl Quota {
     /// A quota with these limits.
     pub fn new(streams: Option<u64>, bytes: Option<u64>, live_readers: Option<u64>) -> Quota {
-        Quota { streams, bytes, live_readers }
+        Quota { streams, bytes, live_readers, added: QuotaExtension::default() }
+    }
+
+    /// The same quota with these rates.
+    pub fn with_rates(self, rates: RateLimits) -> Quota {
+        Quota { added: QuotaExtension { rates }, ..self }
+    }
+
+    /// What the prefix may use of each node per second.
+    pub fn rates(&self) -> RateLimits {
+        self.added.rates
     }
 }
 
@@ -236,6 +259,11 @@ impl State {
         })
     }
 
+    /// Whether any prefix has a quota.
+    pub fn has_quotas(&self) -> bool {
+        !self.quotas.map().is_empty()
+    }
+
     /// A value that changes whenever a quota does.
     pub fn quotas_version(&self) -> Digest {
         self.quotas.sums().digests().fencing
@@ -246,6 +274,11 @@ impl State {
         let table = self.quotas.map();
         let own = table.get(prefix).and_then(|quotas| quotas.own);
         own.or_else(|| table.get(prefix.rsplit_once('/')?.0)?.each)
+    }
+
+    /// The quota that is set for each segment below a prefix.
+    pub fn quota_of_each(&self, prefix: &str) -> Option<Quota> {
+        self.quotas.map().get(prefix)?.each
     }
 
     /// The prefixes with a quota that cover a canonical name, shortest first. All of them apply.

@@ -27,7 +27,7 @@ pub enum InitialOwnership {
 impl State {
     /// The command that requests an owner. It has the cause only if a policy could see it.
     pub fn place_command(&self, stream: StreamId, cause: PlacementCause) -> Command {
-        let is_visible = self.policy_settings().can_refuse || self.active.shadow.is_some();
+        let is_visible = self.policy_settings().may_have_inputs() || self.active.shadow.is_some();
         let is_first = || self.stream(stream).is_some_and(|it| self.trigger_for(it) == Trigger::FirstUse);
         if cause != PlacementCause::Unknown && is_visible && is_first() {
             Command::PlaceFirst { stream, cause }
@@ -48,7 +48,7 @@ impl State {
             stream: stream.id,
             epoch: stream.epoch,
             target,
-            basis: self.constraints_index(),
+            basis: self.basis(stream.id),
             trigger,
             reason: clean_reason(reason.as_ref()),
             added: DecisionExtension::default(),
@@ -75,9 +75,24 @@ impl State {
     /// The command with which a node opens a stream that this state lets it open.
     pub fn open_command(&self, stream: StreamId, epoch: StreamEpoch) -> Command {
         match self.is_enforced() {
-            true => Command::OpenChecked { stream, epoch, basis: self.constraints_index() },
+            true => Command::OpenChecked { stream, epoch, basis: self.basis(stream) },
             false => Command::Open { stream, epoch },
         }
+    }
+
+    /// The command that deletes a stream that has expired by `expiry`, after a last use at `touched_ms`.
+    pub fn expire_command(
+        &self,
+        stream: StreamId,
+        epoch: StreamEpoch,
+        expiry: Expiry,
+        touched_ms: u64,
+    ) -> Command {
+        // Until then, no TTL can change.
+        if self.version < crate::version::V23 {
+            return Command::DeleteStream { stream, epoch };
+        }
+        Command::ExpireStream { stream, epoch, expiry, touched_ms }
     }
 
     /// The command for one part of a retired session's recovery.

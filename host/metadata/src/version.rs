@@ -1,6 +1,6 @@
 //! The cluster version, which selects the encoding, the available commands and the apply rules.
 
-use crate::access::{AccessCommand, V15_PERMISSIONS};
+use crate::access::{AccessCommand, V15_PERMISSIONS, V16_PERMISSIONS};
 use crate::command::Command;
 use crate::extension::is_default;
 use crate::health::Evidence;
@@ -79,8 +79,11 @@ impl Command {
         // No wildcard, so that a new command does not compile until it has a version.
         match self {
             Pin(crate::PinCommand::Record(..)) => V23,
-            EndEvacuation { .. } => V23,
+            EndEvacuation { .. } | SetLabels { .. } => V23,
+            AddUsage(_) => V23,
             ChangePlacement(_) => V23,
+            SetHold { .. } | SetTtl { .. } | ExpireStream { .. } => V23,
+            SetQuota { quota: Some(quota), .. } if !is_default(&quota.rates()) => V23,
             Subscribe(crate::Subscribe::Change { .. }) => V21,
             SetNode { .. }
             | Evict { .. }
@@ -114,6 +117,8 @@ impl Command {
             | Subscribe(_)
             | ResetPlacement
             | Leave => V14,
+            Access(AccessCommand::Authored(..)) => V23,
+            Access(AccessCommand::CreateToken(_, token)) if token.permissions & !V16_PERMISSIONS != 0 => V23,
             Access(AccessCommand::CreateToken(_, token)) if token.permissions & !V15_PERMISSIONS != 0 => V16,
             SetAutoRebalance(_) | Access(_) => V15,
             Advertise { .. } | Merge { .. } => V15,

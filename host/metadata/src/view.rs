@@ -261,11 +261,14 @@ impl State {
         self.derived.coming.range(all).map(|(_, id)| *id)
     }
 
-    /// Streams that are not open and have expired at `now_ms`, in order of expiry. Open streams are expired
-    /// by their owners.
-    pub fn expired(&self, now_ms: u64) -> impl Iterator<Item = &Arc<Stream>> {
-        let over = self.derived.expiring.range(..=(now_ms, StreamId(u64::MAX)));
-        over.filter_map(|((_, id), _)| self.stream(id))
+    /// Streams that are not open and are past their expiry at `now_ms`, each with that time. They are in that
+    /// order, follow `after` and may be held. Open streams are expired by their owners.
+    pub fn expired(
+        &self,
+        now_ms: u64,
+        after: Option<(u64, StreamId)>,
+    ) -> impl Iterator<Item = (u64, StreamId)> {
+        self.derived.expiring.due(now_ms, after)
     }
 
     /// The forks of a stream, including deleted ones that are kept for their own forks.
@@ -354,7 +357,7 @@ impl State {
         match stream.ownership {
             Ownership::Unplaced | Ownership::Refused(_) => Effective::Unplaced,
             Ownership::Released(node) => Effective::Released(node),
-            Ownership::Placed(node) if self.placement_holds(node) && self.is_approved(stream.id, node) => {
+            Ownership::Placed(node) if self.placement_holds(node) && self.is_approved(stream, node) => {
                 Effective::Placed(node)
             }
             Ownership::Placed(_) => Effective::Unplaced,

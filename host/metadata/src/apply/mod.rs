@@ -14,8 +14,12 @@ mod bulk;
 mod commit;
 mod defaults;
 mod erasure;
+mod expiry;
 mod health;
+mod holds;
+mod labels;
 mod lineages;
+mod metering;
 mod nodes;
 mod ownership;
 mod pins;
@@ -76,6 +80,8 @@ struct Apply<'a> {
     by: Session,
     /// The time of the proposal, by the proposer's clock.
     at_ms: u64,
+    /// The stored token with which an operator has sent the command.
+    author: Option<crate::access::Author>,
     placement: &'a dyn Placement,
 }
 
@@ -107,7 +113,7 @@ impl State {
         let mut decides = self.active.policy != Digest::BUILTIN;
         let mut asks = false;
         let mut evicted = Vec::new();
-        for command in &batch.commands {
+        for command in batch.commands.iter().map(Command::without_author) {
             if let Some(policy) = command.as_activate() {
                 decides = policy != Digest::BUILTIN;
             }
@@ -208,7 +214,7 @@ impl State {
         if why != SessionState::Registered {
             return Outcome::Rejected(Rejection::NotRegistered { session: by, why });
         }
-        Apply { state: self, index, by, at_ms, placement }.command(command).into()
+        Apply { state: self, index, by, at_ms, author: None, placement }.command(command).into()
     }
 }
 
@@ -253,10 +259,10 @@ impl Apply<'_> {
                 self.transfer(*stream, *epoch, *target, Trigger::Manual, "", &DecisionExtension::default())
             }
             TransferChecked { stream, epoch, target, basis, trigger, reason, added } => {
-                self.check_basis(*basis)?;
+                self.check_basis(*stream, *basis)?;
                 let done = self.transfer(*stream, *epoch, *target, *trigger, reason, added)?;
                 if matches!(done, Done::Applied(_)) {
-                    self.approve(*stream, *target);
+                    self.state.approve(*stream, *target);
                 }
                 Ok(done)
             }
@@ -275,7 +281,13 @@ impl Apply<'_> {
             DropRuns { stream } => self.drop_runs(*stream),
             SetDefaults { prefix, defaults } => self.set_defaults(prefix, *defaults),
             SetQuota { prefix, each, quota } => self.set_quota(prefix, *each, *quota),
+            SetLabels { change, ignored_by, basis } => self.set_labels(change, *ignored_by, *basis),
             SetRetention { stream, retention } => self.set_retention(*stream, *retention),
+            SetHold { prefix, is_held } => self.set_hold(prefix, *is_held),
+            SetTtl { stream, seconds, now_ms } => self.set_ttl(*stream, *seconds, *now_ms),
+            ExpireStream { stream, epoch, expiry, touched_ms } => {
+                self.expire_stream(*stream, *epoch, *expiry, *touched_ms)
+            }
             Forget { objects } => self.forget(objects),
             AcceptLoss { stream, epoch, now_ms } => self.accept_loss(*stream, *epoch, *now_ms),
             GiveUp { stream, epoch } => self.give_up(*stream, *epoch),
@@ -297,6 +309,7 @@ impl Apply<'_> {
             ShadowConfigured { policy, config } => self.shadow_policy(Some(*policy), config),
             RemovePolicy { policy } => self.remove_policy(*policy),
             Report { load } => self.report(*load),
+            AddUsage(report) => Ok(self.add_usage(report)),
             ResetPlacement => self.reset_placement(),
             Leave => self.leave(),
             SetAutoRebalance(settings) => Ok(self.set_auto_rebalance(*settings)),

@@ -282,7 +282,8 @@ impl Apply<'_> {
         let index = self.index;
         let at_ms = self.at_ms;
         let by = self.by;
-        let audit = Audit { index, at_ms, by, change, policy, name, why };
+        let added = crate::records::AuditExtension { author: self.author.clone() };
+        let audit = Audit { index, at_ms, by, change, policy, name, why, added };
         let trail = self.state.audit.map();
         let next = trail.get_max().map_or(0, |(number, _)| number + 1);
 

@@ -20,6 +20,8 @@ pub struct Inputs {
     pub groups: bool,
     /// Whether a rebalance ignores load, although the policy receives it.
     pub load_moves_nothing: bool,
+    /// Whether placement may depend on the labels of the stream. They are not part of a [`Context`].
+    pub stream_labels: bool,
 }
 
 impl Inputs {
@@ -196,7 +198,10 @@ impl State {
     /// The optional inputs of the active policy. None below cluster version 16.
     pub fn inputs(&self, placement: &dyn Placement) -> Inputs {
         let settings = self.policy_settings();
-        let policy = self.asked_policy().filter(|_| self.version >= V16 && settings.can_refuse);
+        if self.version < V16 || !settings.may_have_inputs() {
+            return Inputs::default();
+        }
+        let policy = self.asked_policy();
         policy.map_or_else(Inputs::default, |policy| placement.inputs(policy.digest, &settings.config))
     }
 

@@ -50,6 +50,7 @@ impl State {
             content_type: stream.content_type.clone(),
             proposer,
             proposer_labels: labelled.map_or_else(BTreeMap::new, |node| (*node.labels).clone()),
+            labels: self.labels_of(stream),
         }
     }
 }
@@ -123,7 +124,7 @@ impl State {
 
         let settings = self.policy_settings();
         let subject = &mut self.subject(needs, proposer, stream);
-        if settings.can_refuse {
+        if settings.sees_canonical_names() {
             // The spelling of a name from version 14 must not evade a rule.
             subject.name = crate::canonical_name(&stream.name).into();
         }
@@ -202,11 +203,6 @@ impl State {
             }
         }
         candidate
-    }
-
-    /// Whether a placement or pending transfer was checked against the current constraints, or needs no check.
-    pub fn is_approved(&self, stream: StreamId, node: NodeId) -> bool {
-        !self.is_enforced() || self.approvals.get(&stream) == Some(&node)
     }
 
     /// The streams whose last placement was refused.
@@ -288,7 +284,7 @@ impl State {
             let Some((id, cause)) = command.as_place() else { continue };
             let Some(stream) = self.stream(id).filter(|stream| !stream.deleted) else { continue };
             let incumbent = self.incumbent(stream);
-            let placed = incumbent.is_some_and(|node| self.is_approved(id, node));
+            let placed = incumbent.is_some_and(|node| self.is_approved(stream, node));
             if placed || matches!(stream.ownership, Ownership::Opened(_)) {
                 continue;
             }
@@ -300,7 +296,7 @@ impl State {
                 state.groups.insert(id, Member { prefix, node });
             }
             let added = DecisionExtension { group, seen, native: false };
-            *command = Command::PlaceDecided { stream: id, basis: self.constraints_index(), decision, added };
+            *command = Command::PlaceDecided { stream: id, basis: self.basis(id), decision, added };
         }
     }
 }

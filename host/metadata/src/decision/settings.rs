@@ -87,11 +87,36 @@ pub struct Settings {
     pub config: Config,
     /// What a failure means.
     pub on_failure: OnFailure,
-    /// Whether the component's interface has refusals.
+    /// Set for a component of interface 0.3.0, other than the default policy. The methods say what follows from that.
     pub can_refuse: bool,
 }
 
 impl Settings {
+    /// Whether the policy receives the canonical spelling of a stream's name.
+    pub fn sees_canonical_names(&self) -> bool {
+        self.can_refuse
+    }
+
+    /// Whether the policy may ask for traffic, groups or stream labels.
+    pub fn may_have_inputs(&self) -> bool {
+        self.can_refuse
+    }
+
+    /// Whether the policy may reject requests, so that none can be routed without it.
+    pub fn may_reject_requests(&self) -> bool {
+        self.can_refuse
+    }
+
+    /// Whether a failure refuses the stream, unless the operator has chosen otherwise.
+    pub fn fails_closed_by_default(&self) -> bool {
+        self.can_refuse
+    }
+
+    /// Whether the routes of `policy` depend only on their input. Interface 0.2.0 lets a policy keep state.
+    pub fn routes_purely(&self, policy: Digest) -> bool {
+        self.can_refuse || policy.is_default_policy()
+    }
+
     /// The settings with which to activate `policy`.
     ///
     /// The default policy is never enforced: it permits every node and its fallback decides the same, while
@@ -134,6 +159,8 @@ extension! {
     pub(crate) struct DeploymentExtension {
         1 => pub(crate) probation: Option<Probation>,
         2 => pub(crate) is_evacuating: bool,
+        /// The log index at which the labels of a prefix last started an evacuation.
+        3 => pub(crate) relabelled_index: u64,
     }
 }
 
@@ -207,10 +234,11 @@ impl State {
         self.change_constraints(index);
     }
 
-    /// Records a change of the policy or of a label. Streams then leave the nodes that are forbidden.
+    /// Records a change of the policy or of a node's label. Streams then leave the nodes that are forbidden.
     pub(crate) fn change_constraints(&mut self, index: u64) {
         self.invalidate_decisions(index);
         self.forced = crate::digest::Table::new();
+        self.relabelled = crate::digest::Table::new();
         self.deployment.added.is_evacuating = self.version >= V23 && self.is_enforced();
     }
 

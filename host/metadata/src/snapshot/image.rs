@@ -10,15 +10,19 @@ use crate::audit::{AuditedSettings, RolledBackActivation};
 use crate::auto_rebalance::AutoRebalance;
 use crate::codec::Encoding;
 use crate::contents::Dropping;
-use crate::decision::{Deployment, Event, Forced, Member};
+use crate::decision::{Deployment, Event, Forced, Member, Relabelled};
 use crate::defaults::{DefaultTtl, Defaults};
+use crate::digest::Table;
 use crate::erasure::Schedule;
 use crate::extension::{extension, is_default};
 use crate::flags::Flags;
 use crate::health::{Health, LeaseBound};
+use crate::hold::Hold;
 use crate::labels::OverriddenLabels;
+use crate::metering::Reporter;
 use crate::model::*;
 use crate::pin::{LastRun, Pin};
+use crate::prefix_labels::Labelled;
 use crate::records::*;
 use crate::removal::Removal;
 use crate::salt::OffsetSalt;
@@ -30,6 +34,7 @@ use crate::version::{V14, V15};
 use crate::wal_server::{Doubt, WalServers};
 use crate::wal_store::WalStore;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Appends the image of a state to `out`.
@@ -54,7 +59,10 @@ pub(crate) fn encode(state: &State, out: Vec<u8>) -> Vec<u8> {
         added: Added {
             ambiguous: state.ambiguous.map().keys().copied().collect(),
             deployment: state.deployment.clone(),
-            approvals: state.approvals.map().clone().into_iter().collect(),
+            approvals: state.approvals.nodes(),
+            approved_labels: state.approvals.labels(),
+            labels: state.labels.table.map().clone().into_iter().collect(),
+            relabelled: state.relabelled.map().clone().into_iter().collect(),
             forced: state.forced.map().clone().into_iter().collect(),
             history: state.history.events.map().clone().into_iter().collect(),
             groups: state.groups.members.map().clone().into_iter().collect(),
@@ -68,6 +76,7 @@ pub(crate) fn encode(state: &State, out: Vec<u8>) -> Vec<u8> {
             tokens: state.tokens.map().clone().into_iter().collect(),
             defaults: state.defaults.map().clone().into_iter().collect(),
             default_ttls: state.default_ttls.keys().collect(),
+            holds: state.holds.map().clone().into_iter().collect(),
             revocations: state.revocations,
             url_keys: state.url_keys.map().clone().into_iter().collect(),
             wal_stores: state.wal_stores.map().clone().into_iter().collect(),
@@ -81,6 +90,7 @@ pub(crate) fn encode(state: &State, out: Vec<u8>) -> Vec<u8> {
             doubts: state.doubts.map().clone().into_iter().collect(),
             quotas: state.quotas.map().clone().into_iter().collect(),
             dropping: state.dropping.map().keys().copied().collect(),
+            usage_reporters: state.usage_reporters.map().clone().into_iter().collect(),
             erasure: state.erasure,
             archive_snapshot_ms: state.archive_snapshot_ms,
             original_settings: state.original_settings.map().clone().into_iter().collect(),
@@ -126,7 +136,11 @@ fn restore<const FORMAT: u32>(mut state: State, image: OwnedImage<FORMAT>) -> Re
     state.active = image.active;
     state.ambiguous = image.added.ambiguous.into_iter().map(|id| (id, ())).collect();
     state.deployment = image.added.deployment;
-    state.approvals = image.added.approvals.into_iter().collect();
+    state.approvals = Table::from_lists(image.added.approvals, &image.added.approved_labels);
+    for (prefix, labelled) in image.added.labels {
+        state.labels.put(prefix, labelled);
+    }
+    state.relabelled = image.added.relabelled.into_iter().collect();
     state.forced = image.added.forced.into_iter().collect();
     for (stream, events) in image.added.history {
         state.history.insert(stream, events);
@@ -189,6 +203,8 @@ fn restore<const FORMAT: u32>(mut state: State, image: OwnedImage<FORMAT>) -> Re
     state.lease_bounds = image.added.lease_bounds.into_iter().collect();
     state.doubts = image.added.doubts.into_iter().collect();
     state.quotas = image.added.quotas.into_iter().collect();
+    state.usage_reporters = image.added.usage_reporters.into_iter().collect();
+    state.holds = image.added.holds.into_iter().collect();
     state.erasure = image.added.erasure;
     state.archive_snapshot_ms = image.added.archive_snapshot_ms;
     state.dropping = image.added.dropping.into_iter().map(|id| (id, Dropping)).collect();
@@ -282,5 +298,10 @@ extension! {
         41 => forced: Vec<(StreamId, Forced)>,
         42 => last_flags: Vec<(NodeId, Flags)>,
         44 => rolled_back: Vec<(u64, RolledBackActivation)>,
+        48 => holds: Vec<(String, Hold)>,
+        51 => usage_reporters: Vec<(NodeId, Reporter)>,
+        45 => labels: Vec<(Arc<str>, Labelled)>,
+        46 => approved_labels: BTreeMap<StreamId, u64>,
+        47 => relabelled: Vec<(Arc<str>, Relabelled)>,
     }
 }

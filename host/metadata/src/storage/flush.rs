@@ -81,6 +81,7 @@ layers! {
     Trimmed: derived.trimmed,
     Closings: closings,
     DueCloses: derived.due_closes,
+    Metered: metered,
 }
 
 impl Flushed {

@@ -14,7 +14,7 @@ use crate::runs::{OldRuns, Runs};
 use crate::snapshot::{self, DecodeError};
 use crate::state::{State, Totals};
 use crate::subscription::model::{Cursors, Subscription};
-use crate::version::{self, V18, V20};
+use crate::version::{self, V18, V20, V23};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -28,6 +28,8 @@ const COMPONENTS: u64 = 2;
 
 /// The number of tables below cluster version 20. The later ones are empty until then, and a head omits them.
 const V18_LAYERS: usize = 16;
+/// Likewise, below version 23.
+const V20_LAYERS: usize = 18;
 
 #[derive(Serialize, Deserialize)]
 struct Head {
@@ -118,6 +120,8 @@ impl State {
         let mut layers = self.layer_tallies();
         if self.version < V20 {
             layers.truncate(V18_LAYERS);
+        } else if self.version < V23 {
+            layers.truncate(V20_LAYERS);
         }
 
         Head {
@@ -160,7 +164,7 @@ impl State {
     fn from_head(base: Arc<dyn Base>, version: u32, head: Head) -> Result<State, DecodeError> {
         let mut state = snapshot::image::decode_small(version, head.index, &head.image)?;
         let mut layers = head.layers;
-        if layers.len() == V18_LAYERS {
+        if matches!(layers.len(), V18_LAYERS | V20_LAYERS) {
             layers.resize(state.layer_tallies().len(), Tally::default());
         }
         state.open_layers(&base, &layers).ok_or_else(|| missing("a table"))?;

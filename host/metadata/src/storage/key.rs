@@ -31,6 +31,7 @@ pub(crate) enum Tag {
     Trimmed = 21,
     Closings = 22,
     DueCloses = 23,
+    Metered = 24,
 }
 
 /// What all keys of one table begin with.

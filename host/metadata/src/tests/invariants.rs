@@ -16,10 +16,14 @@ pub(crate) fn check(state: &State) {
     }
     sums.add(state.earlier_checkpoints.recount().sums);
     sums.add(state.closings.recount().sums);
+    sums.add(state.metered.recount().sums);
+    sums.add(state.usage_reporters.recomputed());
     sums.add(state.discarded.recomputed());
     sums.add(state.dropping.recomputed());
     sums.add(state.approvals.recomputed());
     sums.add(state.forced.recomputed());
+    sums.add(state.labels.table.recomputed());
+    sums.add(state.relabelled.recomputed());
     sums.add(state.history.events.recomputed());
     sums.add(state.groups.members.recomputed());
     sums.add(state.ambiguous.recomputed());
@@ -47,6 +51,7 @@ pub(crate) fn check(state: &State) {
     sums.add(state.retentions.recount().sums);
     sums.add(state.defaults.recomputed());
     sums.add(state.default_ttls.recount().sums);
+    sums.add(state.holds.recomputed());
     sums.add(state.quotas.recomputed());
     sums.add(state.subscriptions.recomputed());
     sums.add(state.original_settings.recomputed());
@@ -128,6 +133,7 @@ pub(crate) fn assert_same(a: &State, b: &State) {
     assert_eq!(a.derived, b.derived);
     assert!(snapshot::image::encode(a, Vec::new()) == snapshot::image::encode(b, Vec::new()));
     assert_eq!(a.closings, b.closings);
+    assert_eq!(a.metered, b.metered);
     assert_eq!((&a.unchecked, &a.remnants), (&b.unchecked, &b.remnants));
     assert_eq!((&a.earlier_checkpoints, a.discarded.map()), (&b.earlier_checkpoints, b.discarded.map()));
 }
@@ -204,7 +210,7 @@ fn check_stream(state: &State, stream: &Stream) {
     for now_ms in [0, 2_000, 60_000, 1 << 40] {
         let is_overdue =
             !stream.deleted && state.first_kept(stream, state.retention(stream.id), now_ms).is_some();
-        let is_due = state.due_for_trim(now_ms).any(|id| id == stream.id);
+        let is_due = state.due_for_trim(now_ms, None).any(|(_, id)| id == stream.id);
         let is_watched = state.watched_for_trim(StreamId(0)).any(|id| id == stream.id);
         assert!(is_due == is_overdue || (is_overdue && is_watched), "the schedule has every overdue stream");
     }

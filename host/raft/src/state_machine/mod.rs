@@ -347,7 +347,7 @@ impl StateMachine {
             return Ok((Applied { outcomes: self.covered(id.index, &proposal.0) }, false));
         }
         let puts = matches!(&*proposal.0, metadata::Entry::Batch(batch)
-            if batch.commands.iter().any(|command| matches!(command, Command::PutPolicy { .. })));
+            if batch.commands.iter().any(|command| matches!(command.without_author(), Command::PutPolicy { .. })));
         let next_id = self.state.next_stream_id();
         let outcomes = self.apply_entry(id.index, proposal.0.clone()).await?;
         // A recovery can start offset lineages without its command showing that. A registration only skips ids.

@@ -22,14 +22,15 @@ macro_rules! kinds {
 kinds! {
     SetNode Evict Disown Leave Report RemoveNode ReadmitNode PruneSessions Advertise SetHealth BoundLease
     CreateStream CreatePlaced DeleteStream Place PlaceFirst PlaceDecided Open OpenChecked Release GiveUp
-    Transfer TransferChecked CompleteTransfer CancelTransfer SetAutoRebalance EndEvacuation
+    Transfer TransferChecked CompleteTransfer CancelTransfer SetAutoRebalance EndEvacuation SetLabels
     Commit CommitLayered Replace Merge Relocate Trim DropRuns Forget SetRetention SetDefaults SetQuota
-    CreateWithClosing CreateOpened ReleaseWithRenewal RecoverWithReasons
+    CreateWithClosing CreateOpened ReleaseWithRenewal RecoverWithReasons SetHold SetTtl ExpireStream
+    AddUsage
     RecoverSession KeepLog AcceptLoss UseWalStore SeeWalServer PruneArchive
     PutPolicy RemovePolicy RefusePolicy ActivatePolicy ActivateConfigured ActivateOnProbation EndProbation
     LimitFaults RollBackPolicy ShadowPolicy ShadowConfigured ChangePlacement ResetPlacement;
     Subscribe(Subscribe: Create Delete Link Unlink Wake Delivered Failed Claim Ack AddKey Change)
-    Access(AccessCommand: CreateToken RevokeToken AddUrlKey)
+    Access(AccessCommand: CreateToken RevokeToken AddUrlKey Authored)
     Erasure(ErasureCommand: Check Finish SetDeadline)
     Pin(PinCommand: Acquire Renew Release Expire Record)
 }

@@ -1,11 +1,12 @@
 //! Generates the commands that cluster versions 15 and later have added.
 
 use super::*;
-use crate::access::{AccessCommand, TokenId, UrlKey};
+use crate::access::{AccessCommand, RateLimits, TokenId, UrlKey};
 use crate::closing::CommitExtension;
 use crate::decision::PlacementCause;
 use crate::erasure::{Checked, Erased, ErasureCommand, MIN_DEADLINE, Remnant};
 use crate::health::{Evidence, Grade};
+use crate::metering::{self, Counts, KEEP_MS};
 use crate::tenant::Quota;
 use crate::wal_server::WalServer;
 use std::time::Duration;
@@ -35,6 +36,13 @@ impl Writer {
         }
 
         match (kind - FIRST_KIND) % 20 {
+            0 if x % 4 == 1 => Command::AddUsage(metering::Report {
+                number: state.last_usage_report(by.node) + u64::from(y % 4),
+                from_ms: 0,
+                to_ms: u64::from(x % 3) * KEEP_MS,
+                counts: vec![(prefix.into(), Counts { requests: 1, ..Counts::default() })],
+            }),
+            0 if x % 4 == 3 => Command::SetHold { prefix, is_held: which % 3 == 0 },
             0 => Command::PruneArchive(ArchiveFloor { segment: x.into(), rebase_at: y.into() }),
             1 | 2 => Command::Pin(pin(state, x, y)),
             3 if x % 2 == 0 => Command::RemoveNode { node },
@@ -56,6 +64,15 @@ impl Writer {
                 other => other,
             },
             9 => Command::Access(access(state, x, y)),
+            10 if y % 3 == 0 => {
+                let seconds = (x % 2 == 0).then_some(x.into());
+                Command::SetTtl { stream: mine, seconds, now_ms: u64::from(y) * 1_000 }
+            }
+            10 if y % 3 == 1 => {
+                let epoch = state.stream(mine).map(|stream| stream.epoch).unwrap_or_default();
+                let touched_ms = u64::from(x) * 1_000;
+                Command::ExpireStream { stream: mine, epoch, expiry: Expiry::Never, touched_ms }
+            }
             10 => Command::UseWalStore(WalStore { id: (x % 2).into(), url: "postgres://db/wal".into() }),
             11 => {
                 let session = retired.last().copied().filter(|_| x % 2 == 0).unwrap_or(by);
@@ -66,6 +83,15 @@ impl Writer {
             }
             12 if x % 2 == 0 => Command::CreatePlaced(create(&format!("/placed/{}", y % 4))),
             12 => Command::PlaceFirst { stream: mine, cause: PlacementCause::Write },
+            13 if which % 2 == 0 => {
+                let mut change = LabelChange { prefix, ..LabelChange::default() };
+                if x % 3 == 0 {
+                    change.remove.insert("plan".into());
+                } else {
+                    change.set.insert("plan".into(), (x % 3).to_string());
+                }
+                Command::SetLabels { change, ignored_by: (x % 5 == 0).then_some(active), basis: None }
+            }
             13 => {
                 let added =
                     DefaultsExtension { open_on_create: y % 2 == 0, close_after: (y % 3 == 0).then_some(5) };
@@ -74,6 +100,9 @@ impl Writer {
             }
             14 => {
                 let quota = Quota::new(Some((which % 16).into()), Some(x.into()), None);
+                let requests = std::num::NonZeroU64::new((y % 3).into());
+                let requests = requests.filter(|_| state.version() >= crate::version::V23);
+                let quota = quota.with_rates(RateLimits { requests, bytes: None });
                 Command::SetQuota { prefix, each: x % 2 == 0, quota: (x % 5 > 0).then_some(quota) }
             }
             15 => Command::SetHealth {
@@ -106,7 +135,7 @@ impl Writer {
             },
             16 | 17 => Command::EndProbation { index: active, failure: (x % 2 == 0).then(|| "odd".into()) },
             18 if state.is_evacuating() && y % 2 == 0 => {
-                Command::EndEvacuation { basis: state.constraints_index() }
+                Command::EndEvacuation { basis: state.evacuation_index() }
             }
             18 => Command::Erasure(erasure(state, mine, x, y)),
             _ => self.cut(state.stream(mine).map(|it| &**it), by, x, y),
@@ -190,6 +219,11 @@ fn access(state: &State, x: u8, y: u8) -> AccessCommand {
             AccessCommand::AddUrlKey(state.last_url_key() + u64::from(y % 8 > 0), key)
         }
         (Some((id, _)), 1) => AccessCommand::RevokeToken(id),
+        (Some((token, _)), _) if y >= 128 && state.version() >= crate::version::V23 => {
+            let refusal =
+                Command::RefusePolicy { name: "a".into(), policy: Digest::BUILTIN, why: "b".into() };
+            AccessCommand::Authored(crate::access::Author { token, name: None }, Box::new(refusal))
+        }
         _ => AccessCommand::CreateToken(TokenId((y % 4).into()), super::super::access::token(x.into(), None)),
     }
 }
