@@ -202,6 +202,12 @@ pub enum StreamError {
     /// The fork chain is at its maximum length.
     #[error("fork chain limit of {MAX_FORK_CHAIN} streams reached: fork an earlier stream in the chain")]
     ForkChain,
+    /// A hold keeps the source beyond the expiry time that the fork would inherit.
+    #[error(
+        "cannot fork: the source is on hold past its expiry time, which the fork would inherit. Give the fork its own \
+         Stream-TTL or Stream-Expires-At"
+    )]
+    ForkWouldExpire,
     /// The position has been trimmed.
     #[error("the offset has been trimmed: the stream now starts at position {start}")]
     Gone {

@@ -8,6 +8,7 @@
 use crate::Inner;
 use crate::api::{Create, ForkFrom, ReadFrom, StreamError};
 use crate::lifecycle::create::Registered;
+use crate::lifecycle::expiry;
 use crate::open::{OpenStream, Phase};
 use crate::read::chain;
 use crate::read::{AttemptError, Location, ends_at_gap};
@@ -128,6 +129,14 @@ impl Inner {
         };
 
         let (content_type, expiry) = inherited(create, from, current);
+        // Only a hold keeps a source beyond its expiry time, and the fork would be gone at once.
+        let is_overdue = |now_ms| expiry::has_expired(expiry, now_ms, now_ms);
+        let outlives_expiry =
+            view.hold_of(&current.name).is_some() && self.earliest_ms().is_some_and(is_overdue);
+        if outlives_expiry && create.expiry == Expiry::Never && view.hold_of(&create.name).is_none() {
+            return Err(StreamError::ForkWouldExpire.into());
+        }
+
         let settled = Create { content_type: content_type.clone(), expiry, ..create.clone() };
         let registered =
             self.register(&settled, Some(ForkOf { source: source.id, epoch, at }), deadline).await?;

@@ -213,6 +213,26 @@ fn a_purge_erases_what_was_deleted_earlier_and_spares_what_a_held_fork_inherits(
 }
 
 #[test]
+fn a_fork_of_an_overdue_held_stream_needs_an_expiry_of_its_own() {
+    scenario(async |cluster| {
+        cluster.bootstrap(1).await;
+        create(cluster, "/t/s", &[("stream-expires-at", &in_seconds(cluster, 5))]).await?;
+        cluster.command(1, &["hold", "/t/"]).await?;
+        sleep_ms(10_000).await;
+
+        let client = cluster.client();
+        let fork = |name| client.put(url(1, name)).header("stream-forked-from", "/t/s");
+        let refusal = fork("/copy").send().await?.expect(409)?.text();
+        ensure!(refusal.contains("Stream-TTL"), "{refusal}");
+
+        fork("/copy").header("stream-ttl", "60").create().await?;
+        fork("/t/copy").create().await?;
+        cluster.expect_content("/copy", "data").await?;
+        cluster.expect_content("/t/copy", "data").await
+    });
+}
+
+#[test]
 fn a_hold_survives_a_restart_a_restore_and_a_pruning_apply() {
     scenario(async |cluster| {
         cluster.bootstrap(1).await;
