@@ -1,19 +1,20 @@
 //! Turns credentials into grants, and tells when a grant ends.
 
 use crate::app_token::AppToken;
-use crate::cache::{Cache, is_equal};
+use crate::cache::Cache;
 use crate::freshness::Freshness;
 use crate::grant::{Denial, Grant, Holder};
 use crate::identity::Identity;
 use crate::jwks::{Jwks, JwksSource, KeyFile};
 use crate::jwt::{self, JwtOptions};
-use crate::rate::{Limiter, Limiters};
+use crate::rate::Limiters;
 use crate::scope::{Permission, Prefix, Scope};
 use crate::signature::{Claims, SIGNING_MS, VERIFYING_MS};
 use crate::{CounterSnapshot, Counters, token};
+use headwater_node_env::rate::Limiter;
 use headwater_node_env::{BoxFuture, Env, count};
 use headwater_node_metadata::access::{AccessCommand, RateLimits, Token, TokenId, UrlKey};
-use headwater_node_metadata::{Command, Outcome, sha256};
+use headwater_node_metadata::{Command, Outcome};
 use headwater_node_raft::Log;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -223,7 +224,7 @@ impl Authenticator {
     async fn verify_token(&self, text: &str) -> Result<Grant, Denial> {
         let id = token::id(text).ok_or(Denial::UNKNOWN)?;
         let stored = self.stored(id).await?;
-        if !is_equal(&stored.hash.0, &sha256(text.as_bytes()).0) {
+        if !token::has_text(&stored, text) {
             return Err(Denial::UNKNOWN);
         }
         let holder = Holder::Token(id);
@@ -384,12 +385,6 @@ impl Authenticator {
     pub fn admit_despite_debt(&self, grant: &Grant) -> Result<(), Denial> {
         let Some(limiter) = &grant.limiter else { return Ok(()) };
         limiter.admit_despite_debt(self.env.clock.monotonic()).map_err(Denial::RateLimited)
-    }
-
-    /// Counts body bytes against the holder's limit. Returns how long to pause before transferring more.
-    pub fn charge(&self, grant: &Grant, bytes: usize) -> Duration {
-        let limiter = grant.limiter.as_ref();
-        limiter.map_or(Duration::ZERO, |limiter| limiter.charge(bytes, self.env.clock.monotonic()))
     }
 
     fn limiter(&self, holder: Holder, own: RateLimits) -> Option<Arc<Limiter>> {

@@ -2,8 +2,8 @@
 
 use crate::app_token::AppToken;
 use crate::key::Key;
-use crate::rate::Limiter;
 use crate::scope::{Permission, Scope};
+use headwater_node_env::rate::Limiter;
 use headwater_node_metadata::access::TokenId;
 use std::borrow::Cow;
 use std::sync::{Arc, Weak};
@@ -45,9 +45,9 @@ impl Grant {
         self.holder
     }
 
-    /// The time in which its byte rate pays for `bytes`, if it has one.
-    pub fn time_for(&self, bytes: u64) -> Option<Duration> {
-        self.limiter.as_ref()?.time_for(bytes)
+    /// The limiter of its holder, if that has a rate.
+    pub fn limiter(&self) -> Option<Arc<Limiter>> {
+        self.limiter.clone()
     }
 
     /// The time until it expires.

@@ -2,7 +2,7 @@
 //!
 //! - `authenticator`: turns a credential into a [`Grant`], and tells when the grant ends
 //! - `token`, `app_token`, `jwt`, `signature`: the four kinds of credential
-//! - `scope`: what a credential permits
+//! - `scope`, `delegation`: what a credential permits, and which tokens it may manage
 //! - `freshness`: bounds how old a node's knowledge of revocations is
 //! - `jwks`, `algorithm`, `claims`: the keys of the JWT issuer, and the contents of its JWTs
 //! - `cache`, `rate`: verified credentials and rate limits
@@ -16,6 +16,7 @@ mod app_token;
 mod authenticator;
 mod cache;
 mod claims;
+pub mod delegation;
 mod freshness;
 mod grant;
 mod identity;

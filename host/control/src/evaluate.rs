@@ -1,7 +1,7 @@
 //! Calls the active policy outside the state machine.
 
 use crate::Controller;
-use headwater_node_metadata::{Placement, Session, View};
+use headwater_node_metadata::{Command, Digest, LabelChange, Placement, Session, View};
 use headwater_node_peer::ClusterTraffic;
 use headwater_node_policy::{LivePlanner, Planner, Purpose};
 use std::sync::Arc;
@@ -43,9 +43,27 @@ impl Controller {
         self.evaluate_concurrently(purpose, view, work).await
     }
 
+    /// The command for a change of labels. It starts no evacuation if the view's policy ignores them and is still active.
+    pub async fn label_command(
+        &self,
+        view: &Arc<View>,
+        change: LabelChange,
+        basis: Option<Digest>,
+    ) -> Command {
+        let mut ignored_by = None;
+        if view.is_enforced() && view.has_streams_below(&change.prefix) {
+            let inputs =
+                self.evaluate_concurrently(Purpose::DryRun, view, |view, policy| view.inputs(policy));
+            if inputs.await.is_ok_and(|inputs| !inputs.stream_labels) {
+                ignored_by = Some(view.active_policy().index);
+            }
+        }
+        Command::SetLabels { change, ignored_by, basis }
+    }
+
     /// Collects the cluster's traffic if the view's policy uses it.
     pub async fn traffic(&self, view: &Arc<View>) -> Result<ClusterTraffic, EvaluateError> {
-        let is_used = view.policy_settings().can_refuse
+        let is_used = view.policy_settings().may_have_inputs()
             && self.evaluate_concurrently(Purpose::DryRun, view, |view, it| view.inputs(it).traffic).await?;
         Ok(self.traffic_if(is_used).await)
     }

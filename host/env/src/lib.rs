@@ -18,6 +18,7 @@ mod invariant;
 mod log_limit;
 mod outage;
 mod page_cache;
+pub mod rate;
 #[allow(clippy::disallowed_methods, reason = "implements `Env` on the operating system")]
 mod real;
 #[allow(clippy::disallowed_methods, reason = "real threads spin in real time")]

@@ -67,6 +67,7 @@ pub(crate) struct Problem {
 enum Refusal {
     Access(Denial),
     Quota(QuotaExceeded),
+    RateOfQuota,
 }
 
 impl Problem {
@@ -105,6 +106,20 @@ impl Problem {
         let seconds = retry_after.as_secs() + u64::from(retry_after.subsec_nanos() > 0);
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail)
             .with(header::RETRY_AFTER, seconds.max(1))
+    }
+
+    fn rate_limited(detail: String, wait: Duration) -> Problem {
+        Problem {
+            status: StatusCode::TOO_MANY_REQUESTS,
+            code: "rate-limited",
+            ..Problem::unavailable(detail, wait)
+        }
+    }
+
+    /// A request that exceeds a rate in the quota of `prefix`, which has no trailing slash.
+    pub(crate) fn rate_of_quota(prefix: &str, wait: Duration) -> Problem {
+        let detail = format!("the rate limit of {prefix}/ on this node is exceeded; retry later");
+        Problem { refusal: Some(Box::new(Refusal::RateOfQuota)), ..Problem::rate_limited(detail, wait) }
     }
 
     /// A 503 for a request that reached no owner, and so had no effect.
@@ -243,6 +258,7 @@ impl Problem {
             StreamError::SourceDeleted => conflict("source-deleted"),
             StreamError::ForkBeyondTail { .. } => Problem::bad("fork-beyond-tail", text),
             StreamError::ForkChain => conflict("fork-chain"),
+            StreamError::Held(_) | StreamError::ForkWouldExpire => conflict("held"),
             StreamError::ConfigMismatch { .. } => conflict("config-mismatch"),
             StreamError::Gone { start } => Problem::new(StatusCode::GONE, "trimmed", text)
                 .with(names::EARLIEST, offset::header(lineage, *start)),
@@ -351,13 +367,26 @@ impl Problem {
     pub(crate) fn denial(&self) -> Option<&Denial> {
         match self.refusal.as_deref()? {
             Refusal::Access(denial) => Some(denial),
-            Refusal::Quota(_) => None,
+            Refusal::Quota(_) | Refusal::RateOfQuota => None,
         }
     }
 
     /// Whether the client has exceeded a limit of its own, and should come back later.
     pub(crate) fn is_throttled(&self) -> bool {
         self.status == StatusCode::TOO_MANY_REQUESTS && self.refusal.is_some()
+    }
+
+    /// Whether a rate in a quota has refused the request.
+    pub(crate) fn is_rate_of_quota(&self) -> bool {
+        matches!(self.refusal.as_deref(), Some(Refusal::RateOfQuota))
+    }
+
+    /// Lowers `Retry-After` to at most this many seconds.
+    pub(crate) fn retry_within(&mut self, limit: u64) {
+        for (_, value) in self.headers.iter_mut().filter(|(name, _)| name == header::RETRY_AFTER) {
+            let seconds = value.to_str().ok().and_then(|text| text.parse::<u64>().ok());
+            *value = seconds.map_or(limit, |seconds| seconds.min(limit)).into();
+        }
     }
 
     /// Whether the same request may succeed later.
@@ -410,11 +439,7 @@ impl From<Denial> for Problem {
             Denial::Invalid(_) => unauthorized("token-invalid", r#"Bearer error="invalid_token""#),
             Denial::Expired => unauthorized("token-expired", r#"Bearer error="invalid_token""#),
             Denial::Forbidden(_) | Denial::Close => Problem::new(StatusCode::FORBIDDEN, "forbidden", text),
-            Denial::RateLimited(wait) => Problem {
-                status: StatusCode::TOO_MANY_REQUESTS,
-                code: "rate-limited",
-                ..Problem::unavailable(text, *wait)
-            },
+            Denial::RateLimited(wait) => Problem::rate_limited(text, *wait),
             Denial::Unavailable(_) => Problem::unavailable(text, RETRY_AFTER),
         };
         Problem { refusal: Some(Box::new(Refusal::Access(denial))), ..problem }

@@ -9,12 +9,13 @@ use crate::{
 };
 use futures_util::future::join_all;
 use headwater_node_env::{BoxFuture, Env};
+use headwater_node_metadata::version::V23;
 use headwater_node_metadata::{
     CloseReason, Digest, Interest, NodeId, Position, Session, StreamId, SubscriptionId, Tails,
 };
 use headwater_node_policy::{ClassFilter, ClassReport, Failure, Findings, ShadowVerdict};
 use headwater_node_raft::Metadata;
-use headwater_node_stream::StreamLoad;
+use headwater_node_stream::{ReadFlow, StreamLoad};
 use headwater_node_transport::{PeerError, Transport, rpc_method};
 use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt;
@@ -113,9 +114,14 @@ impl PeerClient {
         .await
     }
 
-    /// See [`PeerService::catch_up`]. The local node is assumed to be up to date.
+    /// Waits until the other nodes have everything that the local view has.
     pub async fn catch_up(&self) -> PerNode<()> {
-        self.broadcast(Rpc::CatchUp, || Some(())).await
+        let view = self.metadata.view();
+        // An index saves each node a round trip to the quorum, but earlier releases do not take one.
+        let rpc = if view.version() >= V23 { Rpc::CatchUpTo(view.index()) } else { Rpc::CatchUp };
+        drop(view);
+
+        self.broadcast(rpc, || Some(())).await
     }
 
     /// See [`PeerService::release_idle`].
@@ -140,6 +146,11 @@ impl PeerClient {
             let view = self.metadata.view();
             self.env.blocking(move || ClusterTraffic::combine(&view, reports)).await
         })
+    }
+
+    /// See [`PeerService::read_flows`].
+    pub fn read_flows(&self) -> BoxFuture<'_, PerNode<Vec<(StreamId, ReadFlow)>>> {
+        Box::pin(self.broadcast(Rpc::ReadFlows, || self.local.read_flows()))
     }
 
     /// See [`PeerService::traffic_history`]. For other nodes only.

@@ -28,6 +28,7 @@ const EXCERPT: &str = "/excerpt";
 const PAGE: &str = "/page";
 const COMPARE_STORE: &str = "/compare-store";
 const FLOWS: &str = "/flows";
+const READ_FLOWS: &str = "/read-flows";
 const TRAFFIC_HISTORY: &str = "/traffic-history";
 const VERSION: &str = "/version";
 const RECOVERIES: &str = "/recoveries";
@@ -41,6 +42,7 @@ const OUTAGE: &str = "/outage";
 const REQUEST_CLASSES: &str = "/request-classes";
 const SHADOW_CLASSES: &str = "/shadow-classes";
 const REQUIRES_TOKENS: &str = "/requires-tokens";
+const CATCH_UP_TO: &str = "/catch-up/";
 
 /// A node RPC. See [`PeerService`](crate::PeerService) for the responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,6 +81,8 @@ pub(crate) enum Rpc {
     CompareStore,
     /// Gets the node's part of each stream's traffic.
     Flows,
+    /// Gets the rates at which the node sends each stream to its clients.
+    ReadFlows,
     /// Gets the node's recent request counters.
     TrafficHistory,
     /// Gets the version of the node's binary.
@@ -105,6 +109,8 @@ pub(crate) enum Rpc {
     ShadowClasses,
     /// Asks whether clients need credentials.
     RequiresTokens,
+    /// Waits until the node's view has the entry at this index.
+    CatchUpTo(u64),
 }
 
 impl Rpc {
@@ -115,6 +121,9 @@ impl Rpc {
         }
         if let Some(index) = path.strip_prefix(SEEN) {
             return index.parse().ok().map(Rpc::Seen);
+        }
+        if let Some(index) = path.strip_prefix(CATCH_UP_TO) {
+            return index.parse().ok().map(Rpc::CatchUpTo);
         }
         if let Some(id) = path.strip_prefix(HELD) {
             return id.parse().ok().map(|id| Rpc::Held(StreamId(id)));
@@ -138,6 +147,7 @@ impl Rpc {
             PAGE => Some(Rpc::Page),
             COMPARE_STORE => Some(Rpc::CompareStore),
             FLOWS => Some(Rpc::Flows),
+            READ_FLOWS => Some(Rpc::ReadFlows),
             TRAFFIC_HISTORY => Some(Rpc::TrafficHistory),
             VERSION => Some(Rpc::Version),
             RECOVERIES => Some(Rpc::Recoveries),
@@ -168,11 +178,13 @@ impl Rpc {
             Rpc::Balance => BALANCE.to_owned(),
             Rpc::PolicyFailures => POLICY_FAILURES.to_owned(),
             Rpc::CatchUp => CATCH_UP.to_owned(),
+            Rpc::CatchUpTo(index) => format!("{CATCH_UP_TO}{index}"),
             Rpc::Report => REPORT.to_owned(),
             Rpc::Excerpt => EXCERPT.to_owned(),
             Rpc::Page => PAGE.to_owned(),
             Rpc::CompareStore => COMPARE_STORE.to_owned(),
             Rpc::Flows => FLOWS.to_owned(),
+            Rpc::ReadFlows => READ_FLOWS.to_owned(),
             Rpc::TrafficHistory => TRAFFIC_HISTORY.to_owned(),
             Rpc::Version => VERSION.to_owned(),
             Rpc::Recoveries => RECOVERIES.to_owned(),
@@ -249,11 +261,13 @@ mod tests {
             (Rpc::Balance, "/balance"),
             (Rpc::PolicyFailures, "/policy-failures"),
             (Rpc::CatchUp, "/catch-up"),
+            (Rpc::CatchUpTo(7), "/catch-up/7"),
             (Rpc::Report, "/report"),
             (Rpc::Excerpt, "/excerpt"),
             (Rpc::Page, "/page"),
             (Rpc::CompareStore, "/compare-store"),
             (Rpc::Flows, "/flows"),
+            (Rpc::ReadFlows, "/read-flows"),
             (Rpc::TrafficHistory, "/traffic-history"),
             (Rpc::Version, "/version"),
             (Rpc::Recoveries, "/recoveries"),

@@ -12,7 +12,7 @@ use headwater_node_metadata::{
     CloseReason, Digest, Interest, Position, Session, StreamId, SubscriptionId, Tails,
 };
 use headwater_node_policy::{ClassFilter, ClassReport, Failure, Findings, ShadowVerdict};
-use headwater_node_stream::{Flow, FlowKey, StreamLoad};
+use headwater_node_stream::{Flow, FlowKey, ReadFlow, StreamLoad};
 use headwater_node_transport::{Service, Transport};
 use http::{Request, Response, StatusCode};
 use serde::de::DeserializeOwned;
@@ -34,6 +34,8 @@ pub trait PeerService: Send + Sync + 'static {
     fn busiest(&self) -> Option<Vec<(StreamId, StreamLoad)>>;
     /// This node's part of each stream's traffic. `None` without a session or with statistics off.
     fn flows(&self) -> Option<Vec<(FlowKey, Flow)>>;
+    /// The rates at which this node sends each stream to its clients.
+    fn read_flows(&self) -> Option<Vec<(StreamId, ReadFlow)>>;
     /// Recent request counters with their ages, oldest first. `None` while the node is starting.
     fn traffic_history(&self) -> Option<Vec<(Duration, TrafficCounters)>>;
     /// The shadow policy and its results.
@@ -54,8 +56,9 @@ pub trait PeerService: Send + Sync + 'static {
     fn blocked_transfers(&self) -> BTreeMap<String, u64>;
     /// Policy violations and the state of automatic rebalancing. Empty except on the leader.
     fn balance(&self) -> BalanceReport;
-    /// Waits until the local view has everything that is committed. `None` if that fails.
-    fn catch_up(&self) -> BoxFuture<'_, Option<()>>;
+    /// Waits until the local view has the entry at `index`, or else everything that is committed. `None` if that
+    /// fails.
+    fn catch_up(&self, index: Option<u64>) -> BoxFuture<'_, Option<()>>;
     /// The node's problems and request counters. `None` while it is starting.
     fn report(&self) -> BoxFuture<'_, Option<NodeReport>>;
     /// Whether the node runs with `--auth required`.
@@ -103,6 +106,7 @@ async fn serve(
         Rpc::Busiest => response(service.busiest()),
         Rpc::Recoveries => response(service.recoveries()),
         Rpc::Flows => response(service.flows()),
+        Rpc::ReadFlows => response(service.read_flows()),
         Rpc::TrafficHistory => response(service.traffic_history()),
         Rpc::Version => response(Some(crate::versions::OWN)),
         Rpc::Findings => response(service.findings()),
@@ -120,7 +124,8 @@ async fn serve(
         Rpc::PolicyFailures => response(Some(service.policy_failures())),
         Rpc::PolicyFaults => response(Some(service.policy_faults())),
         Rpc::RequestClasses => response(decode(request).await.map(|filter| service.request_classes(&filter))),
-        Rpc::CatchUp => response(service.catch_up().await),
+        Rpc::CatchUp => response(service.catch_up(None).await),
+        Rpc::CatchUpTo(index) => response(service.catch_up(Some(index)).await),
         Rpc::EraseSession => response(service.erase_session().await),
         Rpc::ReleaseIdle => response(service.release_idle()),
         Rpc::Outage => response(service.record_outage()),

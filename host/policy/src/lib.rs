@@ -19,7 +19,7 @@
 //! - `cost.rs`: the cost of a placement, for `policy check`
 //! - `counters.rs`, `history.rs`: metrics, and the export of recent placements
 //! - `trial.rs`, `scenario/`: run a policy without a cluster
-//! - `rules/`: finds hidden and untested rules in a file of the `rules` policy
+//! - `report/`: the optional interface through which a policy describes its rules and their mistakes
 
 #![warn(unreachable_pub)]
 
@@ -43,8 +43,8 @@ mod metering;
 mod placement;
 mod policies;
 mod program;
+pub mod report;
 mod routing;
-pub mod rules;
 pub mod scenario;
 mod shadow;
 pub mod shipped;

@@ -139,6 +139,13 @@ impl Loaded {
         self
     }
 
+    /// A copy that prints nothing.
+    pub fn without_console(&self) -> Loaded {
+        let mut linked = self.linked.clone();
+        linked.console = None;
+        Loaded { linked, description: self.description.clone() }
+    }
+
     /// The policy's self-description.
     pub fn description(&self) -> &Description {
         &self.description
@@ -283,6 +290,10 @@ impl Trial {
             candidates,
             placement::place_in_group(&self.placement, Limits::STANDARD, input),
         )
+    }
+
+    pub(crate) fn program(&self) -> &Program {
+        &self.placement
     }
 
     pub(crate) fn start_output_section(&self) {

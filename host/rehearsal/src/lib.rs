@@ -11,6 +11,7 @@
 mod causes;
 mod groups;
 mod label_change;
+mod labelled;
 mod layout;
 mod made_up;
 mod moves;
@@ -74,6 +75,8 @@ pub struct Findings {
     pub is_made_up: bool,
     /// The headers that were not recorded with a request among the regressions, and may be why it fails.
     pub unknown_headers: BTreeSet<String>,
+    /// Whether a refused stream among the regressions would be placed if it had more labels.
+    pub lacks_labels: bool,
     /// What each outage would do to the streams of this step.
     pub outages: Vec<Outage>,
     /// A scenario file with a stream that an outage strands.

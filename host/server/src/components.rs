@@ -129,6 +129,7 @@ impl Components {
             subscriptions: self.subscriptions.clone(),
             certificates: self.certificates.clone(),
             diagnosis,
+            token_limits: self.settings.access.token_limits(),
             last_dry_run: Default::default(),
         }
     }

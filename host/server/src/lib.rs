@@ -16,6 +16,7 @@ mod initial_policy;
 pub mod input;
 mod labels;
 mod memory;
+mod metering;
 mod peer_rtt;
 mod peer_service;
 pub mod policy_source;
@@ -164,13 +165,17 @@ impl Node {
             kept_client = None;
         };
 
-        let serving = Box::pin(serving::serve(&parts, &started, client, epoch, initial_policy, stop));
+        let metering = metering::Metering::load(parts.clone());
+        let serving =
+            Box::pin(serving::serve(&parts, &started, &metering, client, epoch, initial_policy, stop));
         let ended = tokio::select! {
             biased;
             ended = removal::exit_when_removed(&parts, serving) => ended,
             () = archive::superseded(&parts, &started.archiver) => Ok(Exit::Fenced),
             error = start::takeover::overdue(&parts) => Err(error),
+            never = metering.run() => match never {},
         };
+        metering.save().await;
 
         // A node that was removed, was replaced by a restore or needs one may not have seen its session end.
         if matches!(ended, Ok(Exit::Fenced)) || parts.metadata.needs_restore() {

@@ -15,7 +15,7 @@ use headwater_node_peer::{
 use headwater_node_policy::{ClassFilter, ClassReport, Failure, Findings, Policies, ShadowVerdict};
 use headwater_node_raft::Metadata;
 use headwater_node_store::Stores;
-use headwater_node_stream::{Flow, FlowKey, StreamLoad, Streams};
+use headwater_node_stream::{Flow, FlowKey, ReadFlow, StreamLoad, Streams};
 use headwater_node_subscriptions::Subscriptions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -76,6 +76,10 @@ impl PeerService for LocalService {
         self.streams.load_full()?.flows()
     }
 
+    fn read_flows(&self) -> Option<Vec<(StreamId, ReadFlow)>> {
+        Some(self.streams.load_full()?.read_flows())
+    }
+
     fn traffic_history(&self) -> Option<Vec<(Duration, TrafficCounters)>> {
         Some(self.diagnosis.as_ref()?.traffic_history())
     }
@@ -121,8 +125,14 @@ impl PeerService for LocalService {
         self.movement.balance()
     }
 
-    fn catch_up(&self) -> BoxFuture<'_, Option<()>> {
-        Box::pin(async { self.metadata.as_ref()?.barrier().await.ok() })
+    fn catch_up(&self, index: Option<u64>) -> BoxFuture<'_, Option<()>> {
+        Box::pin(async move {
+            let metadata = self.metadata.as_ref()?;
+            let Some(index) = index else { return metadata.barrier().await.ok() };
+
+            metadata.wait_for(|view| view.index() >= index).await;
+            Some(())
+        })
     }
 
     fn requires_tokens(&self) -> bool {

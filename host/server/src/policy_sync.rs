@@ -189,7 +189,7 @@ async fn sync_shadow(env: &Env, view: &View, policies: &Arc<Policies>, here: Nod
     }
 }
 
-/// Runs `switch`, on a blocking thread if the policy has yet to validate `config`.
+/// Runs `switch`, on a blocking thread if the policy may have to validate `config` or to report on it.
 async fn configure(
     env: &Env,
     policies: &Arc<Policies>,
@@ -197,7 +197,7 @@ async fn configure(
     config: &Config,
     switch: impl FnOnce(&Policies) -> Result<(), NotReady> + Send + 'static,
 ) -> Result<(), NotReady> {
-    if !policies.needs_preparation(policy, config) {
+    if config.is_empty() && !policies.needs_preparation(policy, config) {
         return switch(policies);
     }
     let policies = policies.clone();

@@ -13,7 +13,7 @@
 //! - `losses`: committed data that the store has lost
 //! - `age`: the timestamps that retention relies on
 //! - `open`, `registry`, `usage`, `load`: the in-memory state of open streams
-//! - [`quota`]: limits on bytes and live readers, by prefix
+//! - [`quota`], `meter`: limits and counts of traffic, by prefix
 //! - `traffic`: rates per stream, for policies and `headwater top`
 //! - [`log`]: the interface to the replicated metadata
 
@@ -29,6 +29,7 @@ mod load;
 pub mod log;
 mod losses;
 mod maintenance;
+mod meter;
 mod open;
 pub mod quota;
 mod read;
@@ -57,7 +58,7 @@ pub use read::attached::{Attachment, NewBytes};
 pub use read::freshness::Lease;
 pub use read::history::{HistoryError, Selection};
 pub use settings::Settings;
-pub use traffic::{CountedReader, Flow, FlowKey, TRAFFIC_WINDOW};
+pub use traffic::{CountedRead, CountedReader, Flow, FlowKey, ReadFlow, TRAFFIC_WINDOW};
 pub use write::uncommitted::DurableEnd;
 pub use write::{checkpoint, tail};
 
@@ -113,7 +114,8 @@ struct Inner {
     lease: Option<Arc<dyn Lease>>,
     next_barrier: NextBarrier,
     registry: Arc<Registry>,
-    ledger: quota::Ledger,
+    ledger: Arc<quota::Ledger>,
+    reads: Arc<traffic::Table>,
     openers: Openers,
     closer: closing::Closer,
     recoveries: recover::progress::Recoveries,
@@ -145,6 +147,8 @@ pub struct Parts {
     pub deleter: Deleter,
     /// Blocks of data objects in memory.
     pub cache: BlockCache,
+    /// The node's counters for quotas.
+    pub ledger: Arc<quota::Ledger>,
     /// The registered session.
     pub session: Session,
     /// The nonce that it registered with.
@@ -158,17 +162,18 @@ pub struct Parts {
 impl Streams {
     /// Starts the session's write-ahead log and background tasks. Call once per session, after registering it.
     pub fn spawn(parts: Parts, settings: Settings) -> Streams {
-        let Parts { log, stores, deleter, cache, session, nonce, env, lease } = parts;
+        let Parts { log, stores, deleter, cache, ledger, session, nonce, env, lease } = parts;
         let signal = Arc::new(CommitSignal::default());
-        let traffic = traffic::Table::new(if settings.traffic_stats { traffic::TABLE_CAPACITY } else { 0 });
-        let registry = Arc::new(Registry::new(signal.clone(), traffic));
+        let flows = if settings.traffic_stats { traffic::TABLE_CAPACITY } else { 0 };
+        let registry = Arc::new(Registry::new(signal.clone(), traffic::Table::new(flows)));
         let wal = Wal::spawn(stores.wal(), session, nonce, settings.wal.clone(), registry.clone());
         let counters = Arc::<Counters>::default();
 
         let inner = Arc::new(Inner {
             losses: Arc::new(Losses::new(log.clone(), &stores.main, counters.clone())),
             bookmarks: read::pages::Bookmarks::new(env.clone()),
-            ledger: quota::Ledger::new(log.clone()),
+            ledger,
+            reads: Arc::new(traffic::Table::new(flows)),
             closer: closing::Closer::new(env.clock.monotonic(), log.view().index()),
             log,
             cache,

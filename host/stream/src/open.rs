@@ -22,7 +22,7 @@ use crate::write::tail::{Admission, Admitted, Tail};
 use crate::{Now, seconds};
 use bytes::Bytes;
 use headwater_node_env::{AbortOnPanic, Env, invariant};
-use headwater_node_metadata::{CloseReason, Expiry, Position, Stream, StreamEpoch, StreamId};
+use headwater_node_metadata::{CloseReason, Expiry, Position, Stream, StreamEpoch, StreamId, View};
 use headwater_node_store::object::Times;
 use headwater_node_store::tail::{Tail as TailBytes, TailBudget};
 use headwater_node_store::{Record, Ticket, Wal};
@@ -84,8 +84,7 @@ pub(crate) struct OpenStream {
     pub name: Arc<str>,
     /// Its content type.
     pub content_type: Arc<str>,
-    /// The expiry policy.
-    pub expiry: Expiry,
+    expiry: Mutex<KnownExpiry>,
     /// Its close timer, unless it was closed before it was opened here.
     pub timer: Option<Timer>,
     /// The newest bytes.
@@ -101,6 +100,13 @@ pub(crate) struct OpenStream {
     pub listed: AtomicBool,
     /// The progress of compaction.
     pub compaction: Mutex<Planner>,
+}
+
+/// A copy of the stream's expiry in the metadata, where it can change.
+struct KnownExpiry {
+    policy: Expiry,
+    /// The index of the view that it is from.
+    index: u64,
 }
 
 struct State {
@@ -201,7 +207,7 @@ impl OpenStream {
             epoch: stream.epoch,
             name: stream.name.clone(),
             content_type: stream.content_type.clone(),
-            expiry: stream.expiry,
+            expiry: Mutex::new(KnownExpiry { policy: stream.expiry, index: 0 }),
             timer,
             bytes: TailBytes::new(budget, stream.end),
             state: Mutex::new(State {
@@ -367,6 +373,7 @@ impl OpenStream {
         state.durable += 1;
         self.published.send_if_modified(|p| {
             invariant!(p.durable <= end, "the durable end of stream {} has gone back to {end}", self.id);
+            state.accounts.count_durable(end.0 - p.durable.0);
             p.durable = end;
             p.eof |= eof;
             // Notifying takes several locks. A later subscriber reads the new value anyway.
@@ -548,9 +555,27 @@ impl OpenStream {
         self.published.subscribe()
     }
 
+    /// The expiry policy, as of the last [`OpenStream::refresh_expiry`].
+    pub(crate) fn expiry(&self) -> Expiry {
+        self.expiry.lock().policy
+    }
+
+    /// Adopts a changed TTL with the time of its change, and returns the policy. Every request calls this, so it
+    /// looks the stream up only once in each view.
+    pub(crate) fn refresh_expiry(&self, view: &View) -> Expiry {
+        let mut known = self.expiry.lock();
+        if known.index < view.index()
+            && let Some(stream) = view.stream(self.id)
+        {
+            self.usage.touch(Some(expiry::recorded_touch(stream)));
+            *known = KnownExpiry { policy: stream.expiry, index: view.index() };
+        }
+        known.policy
+    }
+
     /// The expiry time in Unix milliseconds.
     pub(crate) fn expires_ms(&self) -> Option<u64> {
-        expiry::expires_ms(self.expiry, self.usage.touched_ms())
+        expiry::expires_ms(self.expiry(), self.usage.touched_ms())
     }
 
     /// The stream as this owner sees it.
@@ -560,7 +585,7 @@ impl OpenStream {
             id: self.id,
             name: self.name.clone(),
             content_type: self.content_type.clone(),
-            expiry: self.expiry,
+            expiry: self.expiry(),
             expires_ms: self.expires_ms(),
             start,
             tail: published.durable,

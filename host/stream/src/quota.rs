@@ -1,19 +1,22 @@
-//! Enforces the quotas on bytes and live readers on this node. See `docs/design/lifecycle.md`.
+//! Enforces the quotas on bytes, live readers and rates on this node. See `docs/design/lifecycle.md`.
 //!
 //! An append reads and increments a counter of each prefix that limits it. A background task keeps those counters
 //! in step with the metadata.
 
 pub use headwater_node_metadata::tenant::{QuotaExceeded, Resource};
 
+use crate::meter::Meter;
 use crate::{Inner, Streams};
+use headwater_node_env::rate::Limiter;
+use headwater_node_metadata::metering::Counts;
 use headwater_node_metadata::tenant::Quota;
-use headwater_node_metadata::{Digest, View, canonical_name};
+use headwater_node_metadata::{Digest, StreamId, View, canonical_name};
 use headwater_node_raft::Log;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
@@ -33,10 +36,11 @@ struct Account {
     /// Adding `appended` gives the usage. Wraps around.
     base: AtomicU64,
     appended: AtomicU64,
-    /// The bodies of creates, which are committed at once.
-    created: AtomicU64,
-    read: AtomicU64,
     readers: AtomicU64,
+    meter: Meter,
+    /// Tells a tenant whose streams are gone from a name that a failed create has made up.
+    has_had_streams: AtomicBool,
+    limiter: Limiter,
 }
 
 /// The bytes of a prefix according to the metadata at one log index.
@@ -50,6 +54,17 @@ struct CommittedUsage {
 #[derive(Clone, Default)]
 pub struct Accounts(Option<Arc<[Arc<Account>]>>);
 
+/// What the name in a request stands for.
+#[derive(Clone, Copy)]
+pub enum Named {
+    /// A stream that exists.
+    Stream(StreamId),
+    /// A stream that the request creates.
+    NewStream,
+    /// A prefix, or a stream that does not exist.
+    Other,
+}
+
 /// Whether a full quota refuses an append. Its bytes count either way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Enforcement {
@@ -62,7 +77,7 @@ pub enum Enforcement {
 /// A live reader's place in its quotas. Dropping it frees the place.
 pub struct ReaderSlot(Accounts);
 
-/// What this node has counted for a prefix with a quota since its session began.
+/// What this node has counted for a prefix with a quota.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AccountTotals {
@@ -76,12 +91,14 @@ pub struct AccountTotals {
     pub live_readers: u64,
 }
 
-/// All accounts of a session.
-pub(crate) struct Ledger {
+/// All accounts of a node. It outlasts sessions, so that the end of one loses no counts.
+pub struct Ledger {
     log: Arc<dyn Log>,
     accounts: Mutex<BTreeMap<Arc<str>, Arc<Account>>>,
     /// The version of the quotas when they were last looked at.
     version: Mutex<Digest>,
+    /// The index of the view that `version` is from.
+    observed: AtomicU64,
     /// Counts the changes of `version`, which can return to an earlier value.
     generation: AtomicU64,
 }
@@ -99,16 +116,25 @@ impl Account {
         Arc::strong_count(self) > 1
     }
 
+    /// Whether it has counts that belong in the cluster's totals.
+    fn has_counts(&self, view: &View) -> bool {
+        self.meter.uncollected() != Counts::default()
+            && (self.has_had_streams.load(Relaxed) || view.listed_quota(&self.prefix).is_some())
+    }
+
     fn set_limits(&self, quota: Quota) {
         self.max_bytes.store(quota.bytes.unwrap_or(u64::MAX), Relaxed);
         self.max_readers.store(quota.live_readers.unwrap_or(u64::MAX), Relaxed);
+        self.limiter.set_rates(quota.rates().requests, quota.rates().bytes);
     }
 
     /// Recomputes the usage, and returns the room that the committed bytes leave.
     fn refresh(&self, view: &View, uncommitted: u64) -> u64 {
         let mut committed = self.committed.lock();
         if committed.index != view.index() {
-            *committed = CommittedUsage { bytes: view.usage(&self.prefix).bytes, index: view.index() };
+            let usage = view.usage(&self.prefix);
+            self.has_had_streams.fetch_or(usage.streams > 0, Relaxed);
+            *committed = CommittedUsage { bytes: usage.bytes, index: view.index() };
         }
         let usage = committed.bytes.saturating_add(uncommitted);
         self.base.store(usage.wrapping_sub(self.appended.load(Relaxed)), Release);
@@ -126,6 +152,17 @@ impl Accounts {
         self.0.is_none()
     }
 
+    /// The prefixes and their limiters, longest first.
+    pub fn limiters(&self) -> impl Iterator<Item = (&str, &Limiter)> {
+        let accounts = self.0.as_deref().unwrap_or_default();
+        accounts.iter().rev().map(|account| (&*account.prefix, &account.limiter))
+    }
+
+    /// Counts a request that was admitted.
+    pub fn count_request(&self) {
+        self.iter().for_each(|account| _ = account.meter.requests.fetch_add(1, Relaxed));
+    }
+
     /// Counts a live reader, unless a quota has no room for it.
     pub fn admit_reader(&self) -> Result<ReaderSlot, QuotaExceeded> {
         let mut result = Ok(());
@@ -141,11 +178,16 @@ impl Accounts {
 
     /// Counts bytes that were sent to a reader.
     pub fn count_read(&self, bytes: u64) {
-        self.iter().for_each(|account| _ = account.read.fetch_add(bytes, Relaxed));
+        self.iter().for_each(|account| _ = account.meter.read_bytes.fetch_add(bytes, Relaxed));
     }
 
     pub(crate) fn count_create(&self, bytes: u64) {
-        self.iter().for_each(|account| _ = account.created.fetch_add(bytes, Relaxed));
+        self.iter().for_each(|account| account.has_had_streams.store(true, Relaxed));
+        self.count_stored(bytes);
+    }
+
+    fn count_stored(&self, bytes: u64) {
+        self.iter().for_each(|account| _ = account.meter.appended_bytes.fetch_add(bytes, Relaxed));
     }
 
     /// Counts an append, unless a quota has been reached.
@@ -166,6 +208,11 @@ impl Drop for ReaderSlot {
 }
 
 impl CachedAccounts {
+    /// Meters appended bytes once they are durable, whatever has become of their request.
+    pub(crate) fn count_durable(&self, bytes: u64) {
+        self.accounts.count_stored(bytes);
+    }
+
     pub(crate) fn get(&mut self, ledger: &Ledger, name: &str) -> &Accounts {
         let generation = ledger.generation.load(Acquire);
         if self.generation != generation {
@@ -176,20 +223,30 @@ impl CachedAccounts {
 }
 
 impl Ledger {
-    pub(crate) fn new(log: Arc<dyn Log>) -> Ledger {
-        let version = Mutex::new(log.view().quotas_version());
-        Ledger { log, accounts: Mutex::default(), version, generation: AtomicU64::new(1) }
+    /// A ledger without accounts.
+    pub fn new(log: Arc<dyn Log>) -> Ledger {
+        let view = log.view();
+        let version = Mutex::new(view.quotas_version());
+        let observed = AtomicU64::new(view.index());
+        Ledger { log, accounts: Mutex::default(), version, observed, generation: AtomicU64::new(1) }
     }
 
     /// Starts a new generation if the quotas have changed, and returns the current one.
     fn observe(&self, view: &View) -> u64 {
+        if view.index() <= self.observed.load(Acquire) {
+            return self.generation.load(Acquire);
+        }
+
         let mut version = self.version.lock();
-        let current = view.quotas_version();
+        // Another thread may have come first with a later view.
+        let current =
+            if view.index() > self.observed.load(Relaxed) { view.quotas_version() } else { *version };
         // Every append reads the generation, so write it only to change it.
         if *version != current {
             *version = current;
             self.generation.fetch_add(1, Release);
         }
+        self.observed.fetch_max(view.index(), Release);
         self.generation.load(Relaxed)
     }
 
@@ -197,12 +254,37 @@ impl Ledger {
         let view = self.log.view();
         // A quota may come and go between two refreshes.
         self.observe(&view);
-        if view.quotas().next().is_none() {
+        if !view.has_quotas() {
             return Accounts::default();
         }
-        let name = canonical_name(name);
-        let found: Vec<_> =
-            view.quotas_for(&name).map(|(prefix, quota)| self.account(&view, prefix, quota)).collect();
+        self.accounts_of(&view, view.quotas_for(&canonical_name(name)))
+    }
+
+    /// Like [`Streams::accounts`], for a node that has no session.
+    pub fn named_accounts(&self, view: &View, name: &str, named: Named) -> Accounts {
+        // A segment gets no account before it has streams, or invented names could fill the memory.
+        let is_known = |prefix: &str| !matches!(named, Named::Other) || view.listed_quota(prefix).is_some();
+        self.accounts_of(view, view.quotas_for(name).filter(|(prefix, _)| is_known(prefix)))
+    }
+
+    /// Takes what has been counted since the last call, by prefix.
+    pub fn collect(&self, view: &View) -> Vec<(Arc<str>, Counts)> {
+        self.read_meters(view, Meter::collect)
+    }
+
+    /// What [`Ledger::collect`] would take.
+    pub fn uncollected(&self, view: &View) -> Vec<(Arc<str>, Counts)> {
+        self.read_meters(view, Meter::uncollected)
+    }
+
+    fn read_meters(&self, view: &View, read: fn(&Meter) -> Counts) -> Vec<(Arc<str>, Counts)> {
+        let accounts = self.accounts.lock();
+        let with_counts = accounts.values().filter(|account| account.has_counts(view));
+        with_counts.map(|account| (account.prefix.clone(), read(&account.meter))).collect()
+    }
+
+    fn accounts_of<'a>(&self, view: &View, quotas: impl Iterator<Item = (&'a str, Quota)>) -> Accounts {
+        let found = Vec::from_iter(quotas.map(|(prefix, quota)| self.account(view, prefix, quota)));
         Accounts((!found.is_empty()).then(|| found.into()))
     }
 
@@ -222,10 +304,16 @@ impl Ledger {
         account.clone()
     }
 
-    /// Drops the accounts of prefixes that have lost their quota or all their streams.
-    fn prune(&self, view: &View) {
+    /// Drops the accounts of prefixes that have lost their quota, or all their streams and their debts.
+    fn prune(&self, view: &View, now: Duration) {
         self.accounts.lock().retain(|prefix, account| {
-            view.quota(prefix).is_some() && (account.is_in_use() || view.usage(prefix).streams > 0)
+            let quota = view.quota(prefix);
+            // A response that is being sent keeps its account, and follows a change of the rates.
+            account.set_limits(quota.unwrap_or_default());
+
+            let is_active = account.is_in_use() || !account.limiter.is_settled(now);
+            let is_needed = quota.is_some() && (is_active || view.usage(prefix).streams > 0);
+            is_needed || account.has_counts(view)
         });
     }
 
@@ -245,14 +333,15 @@ impl Inner {
             if self.env.timeout(REFRESH_INTERVAL, ended.wait_for(|ended| *ended)).await.is_some() {
                 return;
             }
+            // In this order, so that the view has the quotas of the generation.
+            let generation = self.ledger.observe(&self.log.view());
             let view = self.log.view();
-            let generation = self.ledger.observe(&view);
+            let now = self.env.clock.monotonic();
             if generation != pruned_generation || round % PRUNE_EVERY == 0 {
-                self.ledger.prune(&view);
+                self.ledger.prune(&view, now);
                 pruned_generation = generation;
             }
-            let now = self.env.clock.monotonic();
-            if view.quotas().next().is_none() {
+            if !view.has_quotas() {
                 continue;
             }
             let should_commit = self.refresh_accounts();
@@ -299,17 +388,29 @@ impl Inner {
 }
 
 impl Streams {
-    /// The counters of the quotas that cover a name.
-    pub fn accounts(&self, name: &str) -> Accounts {
-        self.inner.ledger.accounts(name)
+    /// The counters of the quotas that cover the canonical name in a request.
+    pub fn accounts(&self, name: &str, named: Named) -> Accounts {
+        let ledger = &self.inner.ledger;
+        let view = ledger.log.view();
+        if !view.has_quotas() {
+            return Accounts::default();
+        }
+        ledger.observe(&view);
+
+        if let Named::Stream(id) = named
+            && let Some(stream) = self.inner.registry.get(id)
+        {
+            return stream.accounts(ledger).0;
+        }
+        ledger.named_accounts(&view, name, named)
     }
 
     /// The counters of every prefix with a quota that this node has served, by prefix.
     pub fn account_totals(&self) -> Vec<AccountTotals> {
         let totals = |account: &Arc<Account>| AccountTotals {
             prefix: account.prefix.clone(),
-            appended_bytes: account.appended.load(Relaxed) + account.created.load(Relaxed),
-            read_bytes: account.read.load(Relaxed),
+            appended_bytes: account.meter.appended_bytes.load(Relaxed),
+            read_bytes: account.meter.read_bytes.load(Relaxed),
             live_readers: account.readers.load(Relaxed),
         };
         self.inner.ledger.accounts.lock().values().map(totals).collect()

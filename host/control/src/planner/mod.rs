@@ -23,6 +23,7 @@ use crate::assignment::Move;
 use headwater_node_metadata::decision::{Decision, Rates, Trigger};
 use headwater_node_metadata::{Candidate, Command, NodeId, Placement, Stream, StreamId, View};
 use headwater_node_peer::{ClusterTraffic, StreamSample};
+use headwater_node_policy::report::is_released_rules;
 use headwater_node_stream::StreamLoad;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -133,7 +134,9 @@ pub(crate) fn plan(view: &View, placement: &dyn Placement, options: &Options<'_>
 
 /// Whether the load of streams can decide a rebalance under the active policy.
 pub(crate) fn uses_load(view: &View, placement: &dyn Placement) -> bool {
-    view.asked_policy().is_some_and(|policy| policy.needs.load) && !view.inputs(placement).load_moves_nothing
+    let Some(policy) = view.asked_policy() else { return false };
+    // The `rules` of earlier releases reads load only to pack new streams, but cannot say so.
+    policy.needs.load && !is_released_rules(policy.digest) && !view.inputs(placement).load_moves_nothing
 }
 
 /// Plans without a cluster. Load reports of streams are derived from their traffic.

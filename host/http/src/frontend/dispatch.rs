@@ -3,7 +3,6 @@
 use super::{Frontend, batch};
 use crate::access::{self, Gate};
 use crate::body::Body;
-use crate::credential::Credential;
 use crate::error::{Problem, RETRY_AFTER};
 use crate::exchange::Exchange;
 use crate::forward::Resends;
@@ -103,8 +102,7 @@ impl Frontend {
         }
 
         let mut ended = None;
-        if let (Some(auth), Some(Credential { grant, .. })) = (&self.shared.auth, &router.exchange.credential)
-        {
+        if let (Some(auth), Some(grant)) = (&self.shared.auth, &router.exchange.grant) {
             // A public source is no exception, because a fork keeps its source's data and name in use.
             if let Some(fork) = &router.request.fork {
                 grant.require(Permission::Read, &canonical_name(&fork.source))?;
@@ -123,10 +121,13 @@ impl Frontend {
 
         self.shared.report_outage(&mut result);
         if let Err(problem) = &mut result {
-            problem.hide_usage(|prefix| quota::is_own_quota(input, prefix, exchange.credential.as_ref()));
+            problem.hide_usage(|prefix| quota::is_own_quota(input, prefix, exchange.grant.as_deref()));
+            if head.method == Method::POST && problem.is_rate_of_quota() {
+                boxed(|| quota::keep_open(input, problem)).await;
+            }
         }
         if let (Ok(response), &Method::GET) = (&mut result, &head.method) {
-            quota::count_read(input, response);
+            quota::count_read(input, &exchange.payer, response);
         }
         result
     }

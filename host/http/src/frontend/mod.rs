@@ -27,6 +27,7 @@ use headwater_node_env::{Env, HistogramSnapshot};
 use headwater_node_metadata::NodeId;
 use headwater_node_peer::{Peers, Watermarks};
 use headwater_node_policy::Policies;
+use headwater_node_stream::quota::Ledger;
 use headwater_node_stream::{Log, Streams};
 use headwater_node_subscriptions::Subscriptions;
 use headwater_node_traces::Tracer;
@@ -120,6 +121,7 @@ impl Dependencies {
         let shared = Shared {
             node,
             channels: Channels::new(env.clone(), peers.clone()),
+            ledger: Arc::new(Ledger::new(log.clone())),
             log,
             peers,
             policies,
@@ -159,6 +161,11 @@ impl Frontend {
     /// Generates a request id. The large odd step visits every value and makes consecutive ids look different.
     fn next_id(&self) -> u64 {
         self.last_id.0.fetch_add(0x9e37_79b9_7f4a_7c15, Relaxed)
+    }
+
+    /// The node's counters for quotas.
+    pub fn ledger(&self) -> &Arc<Ledger> {
+        &self.shared.ledger
     }
 
     /// Serves the streams of this session from now on; `None` when it has ended.

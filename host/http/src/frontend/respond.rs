@@ -12,6 +12,7 @@ use crate::error::Problem;
 use crate::exchange::Exchange;
 use crate::exchange::upload::Source;
 use crate::observation::Observation;
+use crate::pace::pace;
 use crate::policy::PolicyInput;
 use crate::process::probe::Probe;
 use crate::process::public_admin::Caller;
@@ -209,12 +210,17 @@ impl Frontend {
             self.close_if_needed(head, response, is_sse);
         }
 
-        let credential = exchange.credential.take_if(|_| head.method == Method::GET);
-        if credential.is_some() || exchange.present.credentials || self.depends_on_client(head) {
+        if is_read && sender == Sender::Client && response.status() == StatusCode::OK {
+            let body = std::mem::replace(response.body_mut(), Body::Empty);
+            *response.body_mut() = pace(&self.shared.env.clock, &mut exchange.payer, body);
+        }
+
+        let grant = exchange.grant.take_if(|_| head.method == Method::GET);
+        if grant.is_some() || exchange.present.credentials || self.depends_on_client(head) {
             response::make_private(response.headers_mut());
         }
-        if let (Some(auth), Some(credential)) = (&self.shared.auth, credential) {
-            access::protect(auth, &self.shared.env.clock, credential, response);
+        if let (Some(auth), Some(grant)) = (&self.shared.auth, grant) {
+            access::protect(auth, grant, response);
         }
 
         if let Some(id) = id {
@@ -233,9 +239,12 @@ impl Frontend {
     /// Whether the policy might reject the same read from another client.
     fn depends_on_client(&self, head: &request::Parts) -> bool {
         let policies = &self.shared.policies;
-        head.method == Method::GET
-            && policies.routes_by_request()
-            && policies.reads_depend_on_client(&headwater_node_metadata::canonical_name(head.uri.path()))
+        if head.method != Method::GET || !policies.routes_by_request() {
+            return false;
+        }
+
+        let name = headwater_node_metadata::canonical_name(head.uri.path());
+        policies.reads_depend_on_client(&name, || self.shared.log.view().stream_labels(&name))
     }
 
     fn count_response(&self, sender: Sender, status: StatusCode) {

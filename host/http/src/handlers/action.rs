@@ -10,6 +10,7 @@ use crate::etag;
 use crate::exchange::Exchange;
 use crate::forward::{Resends, forward};
 use crate::policy::PolicyInput;
+use crate::quota::{self, Rates};
 use crate::request::Sender;
 use crate::request::path::TRIM;
 use crate::response;
@@ -22,6 +23,7 @@ use headwater_node_protocol::headers::names;
 use headwater_node_protocol::name;
 use headwater_node_protocol::offset::{self, Offset};
 use headwater_node_stream::ReadFrom;
+use headwater_node_stream::quota::Named;
 use http::{HeaderValue, Method, Response, StatusCode, request};
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,9 +48,9 @@ pub(crate) async fn handle(
     let name = root.strip_suffix('/').unwrap_or(root);
     let canonical = canonical_name(name);
 
-    match &exchange.credential {
-        Some(credential) if path == TRIM => credential.grant.require(Permission::Trim, &canonical)?,
-        Some(credential) => credential.grant.require_appending(&canonical)?,
+    match &exchange.grant {
+        Some(grant) if path == TRIM => grant.require(Permission::Trim, &canonical)?,
+        Some(grant) => grant.require_appending(&canonical)?,
         None => {}
     }
 
@@ -76,6 +78,11 @@ pub(crate) async fn handle(
         input.admit_as(Operation::Append, &canonical, deadline).await?;
         Action::Renew
     };
+
+    let named =
+        shared.log.view().stream_by_name(name).map_or(Named::Other, |stream| Named::Stream(stream.id));
+    let rates = if action == Action::Renew { Rates::Exempt } else { Rates::Apply };
+    quota::admit(PolicyInput { path: &canonical, ..input }, exchange, named, rates)?;
 
     let mut resends = Resends::new(true);
     loop {

@@ -2,8 +2,8 @@
 
 use super::stream::{Failure, Handler};
 use crate::body::Body;
-use crate::credential::Credential;
 use crate::error::Problem;
+use crate::payer::Payer;
 use crate::target::Target;
 use headwater_node_auth::Denial;
 use headwater_node_metadata::Position;
@@ -34,15 +34,20 @@ impl Handler<'_> {
         selection: Selection,
         limit: u64,
         target: &Target,
-        credential: Option<&Credential>,
+        payer: &Payer,
     ) -> Result<Read, Failure> {
-        let payer = credential.zip(self.shared.auth.as_deref());
-        let meter = |bytes| payer.map_or(Ok(()), |(credential, auth)| credential.charge_scan(auth, bytes));
+        let clock = &*self.shared.env.clock;
+        let meter = |bytes| payer.charge_scan(clock, bytes);
         let read = selection.read_metered(self.streams, target.id, limit, &meter);
         let read = match self.step(target, self.deadline, read).await? {
             Ok(read) => Ok(read),
             Err(HistoryError::Stream(error)) => Err(error),
-            Err(HistoryError::RateLimited(wait)) => return Err(Denial::RateLimited(wait).into()),
+            Err(HistoryError::RateLimited(wait)) => {
+                return Err(match payer.indebted_prefix(clock) {
+                    Some(prefix) => Problem::rate_of_quota(prefix, wait).into(),
+                    None => Denial::RateLimited(wait).into(),
+                });
+            }
             Err(error) => return Err(Problem::bad("query", error).into()),
         };
         self.read_of(read, target)

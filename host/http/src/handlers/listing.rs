@@ -3,12 +3,14 @@
 use crate::body::Body;
 use crate::error::Problem;
 use crate::exchange::Exchange;
+use crate::policy::PolicyInput;
+use crate::quota::{self, Rates};
 use crate::response::json_response;
-use crate::shared::Shared;
 use headwater_node_auth::{Denial, Grant, Permission};
 use headwater_node_metadata::storage::Order;
 use headwater_node_metadata::{CloseReason, Stream, View, canonical_name, canonical_prefix};
 use headwater_node_protocol::time;
+use headwater_node_stream::quota::Named;
 use http::{Response, StatusCode};
 use serde_json::json;
 use std::sync::Arc;
@@ -62,18 +64,23 @@ impl Query {
 
 /// `grant` is `None` on a node that needs no credentials.
 pub(crate) async fn list(
-    shared: &Shared,
+    input: PolicyInput<'_>,
     grant: Option<&Grant>,
     root: &str,
     query: Query,
     exchange: &mut Exchange,
 ) -> Result<Response<Body>, Problem> {
+    let shared = input.shared;
     let deadline = exchange.deadline();
     let prefix = canonical_prefix(query.prefix.as_deref().unwrap_or(root));
     let scope = grant.map(Grant::scope);
     if scope.is_some_and(|scope| !scope.allows_all(Permission::List, &prefix)) {
         return Err(Denial::Forbidden(Permission::List).into());
     }
+
+    // A part of a segment may match the names of several tenants.
+    let directory = prefix.rsplit_once('/').map_or("", |(directory, _)| directory);
+    quota::admit(PolicyInput { path: directory, ..input }, exchange, Named::Other, Rates::Apply)?;
     shared.read_barrier(deadline).await?;
 
     let response = loop {
@@ -122,13 +129,17 @@ impl Page {
     fn response(&self, view: &View) -> Response<Body> {
         let next = self.streams.last().filter(|_| self.has_more).map(|last| &last.name);
         let entries = self.streams.iter().map(|stream| {
-            json!({
+            let mut entry = json!({
                 "name": stream.name,
                 "content_type": stream.content_type,
                 "created_at": time::format(stream.created_ms),
                 "closed": stream.eof,
                 "close_reason": view.close_reason(stream.id).map(CloseReason::as_str),
-            })
+            });
+            if let Some(held) = view.hold_of(&stream.name) {
+                entry["hold"] = held.prefix.into();
+            }
+            entry
         });
         json_response(StatusCode::OK, &json!({ "streams": entries.collect::<Vec<_>>(), "next": next }))
     }

@@ -4,12 +4,10 @@ use super::{action, listing, signed_url, subscriptions, usage};
 use crate::access::{self, Gate};
 use crate::body::Body;
 use crate::capacity::Origin;
-use crate::credential::Credential;
 use crate::error::Problem;
 use crate::exchange::Exchange;
 use crate::ignored;
 use crate::policy::PolicyInput;
-use crate::request::Sender;
 use crate::request::path::{BATCH, RENEW, TRIM};
 use crate::shared::Shared;
 use headwater_node_protocol::limits::MAX_NAME;
@@ -48,7 +46,9 @@ pub(crate) async fn handle(
         Some(auth) => Gate { auth, sender, head }.reserved(root, rest).await?,
         None => None,
     };
-    exchange.credential = grant.clone().map(|grant| Credential::new(grant, sender == Sender::Client));
+    if let Some(grant) = &grant {
+        exchange.set_grant(grant.clone());
+    }
     ignored::refuse(head, Some(rest), exchange).await?;
 
     if matches!(rest, TRIM | RENEW) {
@@ -71,7 +71,7 @@ pub(crate) async fn handle(
         listing::PATH => {
             require(Method::GET)?;
             let query = listing::Query::parse(head.uri.query().unwrap_or_default())?;
-            listing::list(shared, grant.as_deref(), root, query, exchange).await
+            listing::list(input, grant.as_deref(), root, query, exchange).await
         }
         usage::PATH => {
             require(Method::GET)?;

@@ -4,15 +4,16 @@
 
 use super::data;
 use super::if_match::IfMatch;
-use crate::access::{WakeEvent, pace_uncompressed};
+use crate::access::WakeEvent;
 use crate::body::Body;
 use crate::compression;
-use crate::credential::Credential;
 use crate::error::Problem;
 use crate::etag;
 use crate::exchange::Exchange;
 use crate::exchange::upload::KeepAlive;
 use crate::fanout::Audiences;
+use crate::pace::pace;
+use crate::payer::Payer;
 use crate::request::{StreamRequest, spelling};
 use crate::response;
 use crate::shared::Shared;
@@ -255,7 +256,7 @@ impl Handler<'_> {
         match request.query.live {
             Live::No => {
                 let from = self.begin(offset, target).await?;
-                self.catch_up(from, request.history.as_deref(), target, exchange.credential.as_mut()).await
+                self.catch_up(from, request.history.as_deref(), target, &mut exchange.payer).await
             }
             Live::LongPoll | Live::Sse => self.tail(exchange, request, offset, target, audiences, None).await,
         }
@@ -266,7 +267,7 @@ impl Handler<'_> {
         from: ReadFrom,
         history: Option<&History>,
         target: &Target,
-        credential: Option<&mut Credential>,
+        payer: &mut Payer,
     ) -> HandlerResult {
         let requested = query::max_bytes(self.head.uri.query())
             .map_err(|error| Problem::new(StatusCode::BAD_REQUEST, "query", error))?;
@@ -275,7 +276,7 @@ impl Handler<'_> {
         let (read, before) = match history {
             Some(history) => {
                 let selection = self.select(from, history, target).await?;
-                (self.read_history(selection, limit, target, credential.as_deref()).await?, selection.before)
+                (self.read_history(selection, limit, target, payer).await?, selection.before)
             }
             None => {
                 let read = self.streams.read(target.id, from, limit);
@@ -294,7 +295,7 @@ impl Handler<'_> {
             self.report_start(start, target, &mut response);
         }
 
-        let input = |body| pace_uncompressed(self.shared, credential, body);
+        let input = |body| pace(&self.shared.env.clock, payer, body);
         Ok(if is_compressible {
             self.shared.compression.negotiate(self.head, response, input)
         } else {

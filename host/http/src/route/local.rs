@@ -21,6 +21,8 @@ impl Router<'_> {
         let Some(streams) = self.shared.streams.load_full() else {
             return Err(Problem::no_owner("this node is not serving: it has no session").into());
         };
+        self.admit(known.map(|target| target.id))?;
+
         if let Some(turn) =
             self.exchange.turn.as_deref().filter(|turn| !turn.can_follow_in(streams.session()))
         {
@@ -61,7 +63,14 @@ impl Router<'_> {
                     None => boxed(|| handler.create(self.exchange, known, fork, self.request.closing)).await,
                 }
             }
-            (_, None) => Err(self.missing(head.uri.path(), Problem::not_found(), deadline).await),
+            (_, None) => {
+                let failure = self.missing(head.uri.path(), Problem::not_found(), deadline).await;
+                // The stream exists after all, and may have more quotas than its name alone.
+                if matches!(failure, Failure::Moved(_)) {
+                    self.withdraw();
+                }
+                Err(failure)
+            }
             (Operation::Append, Some(target)) => {
                 handler.append(self.exchange, target, self.request.closing.reason).await
             }

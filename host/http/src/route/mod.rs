@@ -1,5 +1,6 @@
 //! Routes a stream request. The policy and `step.rs` decide, and [`Router`] does the I/O.
 
+mod admission;
 mod archive;
 mod local;
 mod redirect;
@@ -17,7 +18,6 @@ use crate::handlers::stream::Failure;
 use crate::observation::Observation;
 use crate::policy::PolicyInput;
 use crate::policy::validate::{self, Route};
-use crate::quota;
 use crate::request::StreamRequest;
 use crate::shared::{Shared, VIEW_POLL};
 use crate::target::{self, Target};
@@ -193,8 +193,8 @@ impl Router<'_> {
     fn admit_reader(&mut self) -> Result<(), Problem> {
         if self.exchange.reader.is_none() {
             // First, so that a refused reader displaces nobody.
-            let slot = quota::accounts(self.input).admit_reader()?;
-            let holder = self.exchange.credential.as_ref().map(|credential| credential.grant.holder());
+            let slot = self.exchange.payer.billed().cloned().unwrap_or_default().admit_reader()?;
+            let holder = self.exchange.grant.as_ref().map(|grant| grant.holder());
             let reader = self.shared.capacity.admit_reader(slot, self.head, self.input.connection, holder)?;
             self.exchange.reader = Some(Box::new(reader));
         }

@@ -55,6 +55,7 @@ impl Router<'_> {
         let target = spelling::redirect_target(&view, &self.head.uri);
         let Some((address, target)) = address.zip(target).filter(|_| is_safe) else {
             self.input.record(self.request.operation, &route, &Action::Route(Decision::Forward(owner)));
+            self.admit(stream)?;
             let is_live = self.request.operation == Operation::Tail;
             if is_live {
                 self.admit_reader()?;
@@ -77,6 +78,7 @@ impl Router<'_> {
         };
 
         self.input.record(self.request.operation, &route, &route.action);
+        self.withdraw();
         count(&counters.redirects);
         self.observation.handling = Handling::Redirected;
         self.count_sent(stream, owner, length);

@@ -17,6 +17,7 @@ use headwater_node_env::{Env, count};
 use headwater_node_metadata::{NodeId, Retention, StreamId};
 use headwater_node_peer::{Peers, Watermarks};
 use headwater_node_policy::Policies;
+use headwater_node_stream::quota::Ledger;
 use headwater_node_stream::{Log, Streams};
 use headwater_node_subscriptions::Subscriptions;
 use std::sync::Arc;
@@ -47,6 +48,7 @@ pub(crate) struct Shared {
     pub refusals: RefusalLog,
     /// The streams of the current session, if there is one.
     pub streams: ArcSwapOption<Streams>,
+    pub ledger: Arc<Ledger>,
     pub capacity: Arc<Capacity>,
     pub compression: Compression,
     pub json: JsonSplitter,

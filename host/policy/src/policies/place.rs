@@ -368,7 +368,8 @@ impl Placement for Planner<'_> {
     fn inputs(&self, policy: Digest, config: &Config) -> Inputs {
         self.0
             .run_for_plan(Purpose::DryRun, policy, config, |program| Ok(program.inputs()))
-            .unwrap_or_default()
+            // A policy that cannot run here may still use labels, so their change must start an evacuation.
+            .unwrap_or(Inputs { stream_labels: true, ..Inputs::default() })
     }
 
     fn group(&self, request: &GroupRequest<'_>) -> Result<Option<Arc<str>>, Verdict> {

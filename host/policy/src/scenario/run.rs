@@ -8,7 +8,7 @@ use crate::trial::{Decided, Groups, Node, ResourceError, Situation, Trial};
 use headwater_node_metadata::decision::{Rates, Trigger};
 use headwater_node_metadata::{NodeId, StreamId, StreamLabels, Subject, canonical_name};
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The result of one case.
@@ -50,19 +50,34 @@ impl Suite {
         Ok(outcomes)
     }
 
-    /// The reasons that a policy gives for the streams of the placement cases.
-    pub(crate) fn reasons(&self, policy: &Trial) -> Result<BTreeSet<Arc<str>>, ResourceError> {
-        let mut reasons = BTreeSet::new();
-        for case in &self.place {
-            let placed = place_streams(policy, case, case.nodes.as_ref().unwrap_or(&self.nodes), &[])?;
-            reasons.extend(placed.into_iter().map(|stream| stream.decided.reason));
-        }
-        Ok(reasons)
+    /// The names and labels of the streams of the placement cases.
+    pub(crate) fn streams(&self) -> impl Iterator<Item = (Arc<str>, StreamLabels)> {
+        self.place.iter().flat_map(|case| {
+            (1..=case.count).map(|number| (case.stream_name(number), case.stream_labels.iter().collect()))
+        })
     }
 
     /// The requests of the routing cases.
     pub(crate) fn requests(&self) -> impl Iterator<Item = (Operation, &RequestData)> {
         self.route.iter().map(|case| (case.operation.into(), &case.request))
+    }
+}
+
+impl PlaceCase {
+    fn tenant(&self, number: u64) -> Option<u64> {
+        self.tenants.map(|tenants| (number - 1) % tenants + 1)
+    }
+
+    fn stream_name(&self, number: u64) -> Arc<str> {
+        if self.id.is_some() {
+            return self.stream.as_str().into();
+        }
+
+        let mut name = self.stream.replace("{n}", &number.to_string());
+        if let Some(tenant) = self.tenant(number) {
+            name = name.replace("{tenant}", &tenant.to_string());
+        }
+        canonical_name(&name).into()
     }
 }
 
@@ -99,12 +114,8 @@ pub(super) fn place_streams(
     let mut placed = Vec::new();
     for number in 1..=case.count {
         subject.id = StreamId(case.id.unwrap_or(number));
-        let tenant = case.tenants.map(|tenants| (number - 1) % tenants + 1);
-        if case.id.is_none() {
-            let name = case.stream.replace("{n}", &number.to_string());
-            let name = tenant.iter().fold(name, |name, it| name.replace("{tenant}", &it.to_string()));
-            subject.name = canonical_name(&name).into();
-        }
+        subject.name = case.stream_name(number);
+        let tenant = case.tenant(number);
 
         let mut situation = Situation {
             subject: &subject,

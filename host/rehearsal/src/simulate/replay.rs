@@ -6,7 +6,7 @@
 
 use super::{Named, Simulated, Spread, Step};
 use headwater_node_metadata::decision::{Context, Trigger};
-use headwater_node_metadata::{NodeId, StreamId, Subject};
+use headwater_node_metadata::{NodeId, StreamId, StreamLabels, Subject};
 use headwater_node_policy::{Description, History, Node, PlacementRecord, ResourceError, Trial};
 use std::collections::BTreeMap;
 
@@ -31,6 +31,7 @@ pub fn replay(policy: &Trial, history: &History) -> Result<Simulated, ResourceEr
             content_type: record.content_type.as_str().into(),
             proposer: NodeId(record.proposer),
             proposer_labels: policy.visible(&node(history, record.proposer, 1).labels),
+            labels: StreamLabels::from_iter(history.stream_labels.get(&record.stream).into_iter().flatten()),
         };
 
         let candidates = policy.candidates(&nodes);

@@ -3,7 +3,7 @@
 //! Initial content is uploaded first, so one command creates, fills and optionally closes the stream. The
 //! object of a create that loses a race is collected as an orphan.
 
-use crate::api::{Create, Created, Info, RETENTION_HEADERS, StreamError};
+use crate::api::{ASSIGNED_EXPIRY, Create, Created, Info, RETENTION_HEADERS, StreamError};
 use crate::lifecycle::expiry;
 use crate::lifecycle::fork::inherited;
 use crate::quota::QuotaExceeded;
@@ -11,8 +11,8 @@ use crate::write::append::APPEND_LIMIT;
 use crate::{Inner, seconds};
 use headwater_node_env::{count, fail_point};
 use headwater_node_metadata::{
-    Answer, CloseAfter, Command, CreateStream, ForkOf, InitialOwnership, Outcome, Position, Rejection,
-    Retention, Run, StreamEpoch, StreamId,
+    Answer, CloseAfter, Command, CreateStream, Expiry, ForkOf, InitialOwnership, Outcome, Position,
+    Rejection, Retention, Run, StreamEpoch, StreamId,
 };
 use headwater_node_protocol::media::same_type;
 use headwater_node_store::object::{self, Object, Writer};
@@ -45,9 +45,7 @@ impl Inner {
                     match registered {
                         Registered::New(info) => {
                             count(&self.counters.creates);
-                            if !create.body.is_empty() {
-                                self.ledger.accounts(&create.name).count_create(create.body.len() as u64);
-                            }
+                            self.ledger.accounts(&create.name).count_create(create.body.len() as u64);
                             return Ok(Created::New(info));
                         }
                         Registered::OverQuota(exceeded) => return Err(exceeded.into()),
@@ -182,7 +180,12 @@ impl Inner {
                 if !self.is_fork_point(&view, current, fork.at, from).await? {
                     return differs("Stream-Fork-Offset or Stream-Fork-Sub-Offset");
                 }
-                inherited(create, from, source)
+
+                let (content_type, expiry) = inherited(create, from, source);
+                // After a change of either TTL, the source no longer tells what the fork should have.
+                let may_differ = view.has_assigned_ttl(source.id) || view.has_assigned_ttl(id);
+                let accepts_any = create.expiry == Expiry::Never && may_differ;
+                (content_type, if accepts_any { current.expiry } else { expiry })
             }
             _ => return differs("Stream-Forked-From"),
         };
@@ -191,7 +194,8 @@ impl Inner {
             return differs("Content-Type");
         }
         if !view.matches_expiry(current, expiry) {
-            return differs("Stream-TTL or Stream-Expires-At");
+            let is_assigned = view.has_assigned_ttl(id);
+            return differs(if is_assigned { ASSIGNED_EXPIRY } else { "Stream-TTL or Stream-Expires-At" });
         }
         if info.eof != create.eof {
             return differs("Stream-Closed");

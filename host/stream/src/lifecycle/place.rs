@@ -103,7 +103,7 @@ impl Inner {
         let view = self.log.view();
         let refusal = view.history(id).last().filter(|event| {
             event.decision.node.is_none()
-                && event.index > view.constraints_index()
+                && event.index > view.evacuation_index()
                 && event.at_ms.abs_diff(self.env.now_ms()) < REFUSAL_TTL_MS
         });
         refusal.map_or(Ok(()), |event| Err(refused(&event.decision.reason)))

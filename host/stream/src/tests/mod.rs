@@ -10,6 +10,7 @@ mod crash;
 mod fake;
 mod forks;
 mod history;
+mod holds;
 mod life;
 mod long_reads;
 mod losses;

@@ -8,7 +8,6 @@ use crate::access::Gate;
 use crate::body::Body;
 use crate::capacity::{ALLOWANCE, Abort, Reservation, ResponseMemory, hold_until_written};
 use crate::conn::chunked;
-use crate::credential::Credential;
 use crate::error::Problem;
 use crate::exchange::Exchange;
 use crate::exchange::order::{self, Link, Turn};
@@ -48,16 +47,18 @@ pub(crate) async fn handle(
     let auth = frontend.shared.auth.as_ref();
     if let Some(auth) = auth {
         // The entries count against the rates, so the batch does not.
-        exchange.credential = Some(Credential::new(Gate { auth, sender, head }.bearer().await?, false));
+        exchange.grant = Some(Gate { auth, sender, head }.bearer().await?);
     }
     let headers = common_headers(&head.headers, id);
     let sizes = Sizes::new(&headers, frontend.shared.settings.memory.max_body());
     let (entries, plan, reservation) = match read_entries(head, root, exchange, sizes).await {
         Ok(read) => read,
         Err(problem) => {
-            if let Some((auth, credential)) = auth.zip(exchange.credential.as_ref()) {
-                auth.admit(&credential.grant)?;
-                auth.charge(&credential.grant, exchange.upload.announced_length() as usize);
+            if let Some((auth, grant)) = auth.zip(exchange.grant.as_ref()) {
+                auth.admit(grant)?;
+                if let Some(limiter) = grant.limiter() {
+                    limiter.charge(exchange.upload.announced_length(), frontend.shared.env.clock.monotonic());
+                }
             }
             return Err(problem);
         }

@@ -8,10 +8,10 @@ use crate::access::limit_wait;
 use crate::body::Body;
 use crate::capacity;
 use crate::counters::Gauge;
-use crate::credential::Credential;
 use crate::error::{Problem, RETRY_AFTER};
 use crate::exchange::Exchange;
 use crate::fanout::{Audiences, ReadError, Reader};
+use crate::payer::Payer;
 use crate::request::StreamRequest;
 use crate::response::{self, live};
 use crate::target::Target;
@@ -99,10 +99,10 @@ impl Handler<'_> {
         from: ReadFrom,
         limit: u64,
         target: &Target,
-        credential: Option<&Credential>,
+        payer: &Payer,
     ) -> Result<Read, Failure> {
         if let Origin::History(selection) = origin {
-            return self.read_history(**selection, limit, target, credential).await;
+            return self.read_history(**selection, limit, target, payer).await;
         }
         if let Origin::Remote(reader, owner) = origin {
             let read = self.step(target, self.deadline, reader.current(from, limit, Some(*owner))).await?;
@@ -167,14 +167,14 @@ impl Handler<'_> {
         // A `Reader` counts itself.
         let _counted = matches!(origin, Origin::Local).then(|| self.streams.count_reader(target.id));
 
-        let mut read = self.first(&mut origin, from, READ, target, exchange.credential.as_ref()).await?;
+        let mut read = self.first(&mut origin, from, READ, target, &exchange.payer).await?;
 
         // A proxy may reuse a connection of a node that is stopping. It has a confirmed tail to respond with.
         let is_stopping = *self.shared.stop.borrow();
         if read.is_empty() && !read.eof && !is_stopping {
             let interrupted = self.shared.interruption(exchange.reader.as_deref());
             let wait =
-                limit_wait(exchange.credential.as_ref(), &self.shared.env, self.shared.settings.long_poll);
+                limit_wait(exchange.grant.as_deref(), &self.shared.env, self.shared.settings.long_poll);
             let begun = self.shared.env.clock.monotonic();
             let more = self.more(&mut origin, read.next, wait, target);
             let more = tokio::select! {
@@ -234,7 +234,7 @@ impl Handler<'_> {
         // A relayed reader may have to wait for a failover. The response counts itself.
         let is_relayed = matches!(origin, Origin::Remote(..));
         let waiting = is_relayed.then(|| Gauge::new(&self.shared.counters, |c| &c.live_readers));
-        let read = self.first(&mut origin, from, EVENTS, target, exchange.credential.as_ref()).await?;
+        let read = self.first(&mut origin, from, EVENTS, target, &exchange.payer).await?;
         drop(waiting);
 
         if matches!(origin, Origin::History(_)) && self.head.headers.contains_key(names::START_ONLY) {

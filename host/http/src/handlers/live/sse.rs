@@ -80,7 +80,7 @@ impl Follower {
         let env = &shared.env;
         let life = shared.settings.sse_life;
         let early = live::within(life / 6, env.entropy.u64());
-        let expired = env.clock.sleep(limit_wait(exchange.credential.as_ref(), env, life - early));
+        let expired = env.clock.sleep(limit_wait(exchange.grant.as_deref(), env, life - early));
         let interrupted = shared.interruption(exchange.reader.as_deref());
         let ended = async move {
             tokio::select! {

@@ -196,7 +196,7 @@ impl Reserved<'_> {
         body: &[u8],
     ) -> Result<(), Problem> {
         let deadline = exchange.deadline();
-        let Some(grant) = exchange.credential.as_ref().map(|it| it.grant.clone()) else { return Ok(()) };
+        let Some(grant) = exchange.grant.clone() else { return Ok(()) };
 
         let delivery = match (resource, &self.head.method) {
             (_, &Method::PUT) => body::subscription(self.root, body).ok().map(|spec| spec.delivery),
