@@ -20,6 +20,8 @@ pub mod events;
 mod exit;
 pub mod explain;
 pub mod health;
+pub mod holds;
+pub mod labels;
 pub mod nodes;
 pub mod outages;
 mod phase;

@@ -159,6 +159,10 @@ pub struct AuditEntry {
     pub at_ms: u64,
     /// The session that proposed the change.
     pub by: String,
+    /// The stored token with which the change was made, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub token: Option<crate::tokens::Author>,
     /// What happened.
     pub change: AuditAction,
     /// The fault limit that was set, or the fault count that caused a rollback. Null for any other rollback.

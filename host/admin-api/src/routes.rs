@@ -36,7 +36,7 @@ pub struct PolicyRoutes {
     pub decisions: Vec<RouteDecision>,
     /// The number of decisions without a `limit`.
     pub total: u64,
-    /// The routes of the policy `rules` that apply to no recorded request, and to no part of a merged class.
+    /// The reported routes that apply to no recorded request, and to no part of a merged class.
     pub unmatched_rules: Vec<UnmatchedRule>,
     /// Why requests may be missing, such as a node that has just restarted.
     pub caveats: Vec<String>,
@@ -65,7 +65,7 @@ pub struct RouteDecision {
     pub age_seconds: Option<u64>,
     /// Whether the last was made since the active policy was activated.
     pub current: bool,
-    /// The line of the route that made a current decision, if the policy is `rules` and one applies.
+    /// The line of the route that made a current decision, if the policy reports one that applies.
     pub rule_line: Option<u64>,
     /// The nodes that decided so.
     pub nodes: Vec<u64>,
@@ -92,7 +92,7 @@ string_enum! {
     }
 }
 
-/// A `[[route]]` of the policy `rules`.
+/// A route that the policy reports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct UnmatchedRule {
     /// Where it starts in the configuration.

@@ -50,6 +50,10 @@ pub struct Stream {
     /// The RFC 3339 time at which the stream is deleted. Null if it has a TTL or does not expire.
     #[schema(required)]
     pub expires_at: Option<String>,
+    /// The prefix of a hold that suspends the stream's retention and expiry. Only present if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub hold: Option<String>,
     /// Whether the stream is closed to appends. A list shows a closure only once it is committed.
     pub eof: bool,
     /// The same as `eof`, under its name in the listings of the client listener.
@@ -113,7 +117,9 @@ pub struct PendingTransfer {
 }
 
 /// Distinguishes a null value, `Some(None)`, from an absent key, `None`.
-fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
+pub(crate) fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<T>, D::Error> {
     T::deserialize(deserializer).map(Some)
 }
 

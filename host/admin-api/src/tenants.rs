@@ -1,9 +1,11 @@
 //! `/admin/usage` and `/admin/quotas`. The client listener serves the same usage report.
 
 use crate::query::{distinct_parameters, unknown_parameter};
+use crate::streams::present;
 use headwater_node_metadata::{State, tenant};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::num::NonZeroU64;
 use std::str::FromStr;
 use url::form_urlencoded;
 use utoipa::{IntoParams, ToSchema};
@@ -27,9 +29,16 @@ pub struct Limits {
     /// Live readers on each node.
     #[schema(required)]
     pub live_readers: Option<u64>,
+    /// Requests per second on each node.
+    #[schema(required)]
+    pub request_rate: Option<u64>,
+    /// Body bytes per second on each node.
+    #[schema(required)]
+    pub byte_rate: Option<u64>,
 }
 
-/// What the streams of a prefix hold.
+/// What the streams of a prefix hold, and their traffic. The totals of traffic are null unless the prefix has or had a
+/// quota, at cluster version 23 or later.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
 pub struct PrefixUsage {
@@ -42,6 +51,18 @@ pub struct PrefixUsage {
     /// The quota of exactly this prefix. Those of shorter prefixes apply too.
     #[schema(required)]
     pub quota: Option<Limits>,
+    /// Bytes that appends and creates have stored.
+    #[schema(required)]
+    pub appended_bytes: Option<u64>,
+    /// Bytes of the response bodies of reads, as they were sent.
+    #[schema(required)]
+    pub read_bytes: Option<u64>,
+    /// Requests that their credential, the policy and the rates have admitted.
+    #[schema(required)]
+    pub requests: Option<u64>,
+    /// When these totals begin, in Unix milliseconds. Null until something is counted.
+    #[schema(required)]
+    pub since_ms: Option<u64>,
 }
 
 /// The usage of a prefix, and one page of the segments below it.
@@ -50,12 +71,12 @@ pub struct PrefixUsage {
 pub struct UsageReport {
     /// The prefix as a whole.
     pub total: PrefixUsage,
-    /// The segments that have streams, in the order of their first names.
+    /// The segments that have streams or totals, in the order of their first names.
     pub segments: Vec<PrefixUsage>,
     /// `from` of the next page, or null on the last.
     #[schema(required)]
     pub next: Option<String>,
-    /// Appends of the last this many seconds may be missing from `bytes`.
+    /// The last this many seconds may be missing from `bytes` and from the totals.
     pub max_age_seconds: u64,
 }
 
@@ -72,7 +93,7 @@ pub struct UsageQuery {
     pub limit: Option<usize>,
 }
 
-/// Replaces a quota. It needs at least one limit.
+/// Replaces a quota. It needs at least one limit. An omitted rate stays what it was for the prefix, and null lifts it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -91,6 +112,14 @@ pub struct QuotaRequest {
     /// Maximum number of live readers on each node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub live_readers: Option<u64>,
+    /// Maximum requests per second on each node, at least 1.
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub request_rate: Option<Option<u64>>,
+    /// Maximum body bytes per second on each node, at least 1.
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub byte_rate: Option<Option<u64>>,
 }
 
 /// A quota as it was set.
@@ -133,7 +162,13 @@ pub fn without_slash(prefix: &str) -> &str {
 
 impl From<tenant::Quota> for Limits {
     fn from(quota: tenant::Quota) -> Limits {
-        Limits { streams: quota.streams, bytes: quota.bytes, live_readers: quota.live_readers }
+        Limits {
+            streams: quota.streams,
+            bytes: quota.bytes,
+            live_readers: quota.live_readers,
+            request_rate: quota.rates().requests.map(NonZeroU64::get),
+            byte_rate: quota.rates().bytes.map(NonZeroU64::get),
+        }
     }
 }
 
@@ -174,14 +209,26 @@ impl UsageReport {
             let tenant::Usage { streams, bytes, .. } = state.usage(prefix);
             let slash = if is_stream && streams <= 1 { "" } else { "/" };
             let quota = state.quota(prefix).map(Limits::from);
-            PrefixUsage { prefix: format!("{prefix}{slash}"), streams, bytes, quota }
+            let metered = state.metered(prefix);
+            let zero = (quota.is_some() && state.has_metering()).then(Default::default);
+            let counts = metered.map(|metered| metered.counts).or(zero);
+            PrefixUsage {
+                prefix: format!("{prefix}{slash}"),
+                streams,
+                bytes,
+                quota,
+                appended_bytes: counts.map(|counts| counts.appended_bytes),
+                read_bytes: counts.map(|counts| counts.read_bytes),
+                requests: counts.map(|counts| counts.requests),
+                since_ms: metered.map(|metered| metered.since_ms),
+            }
         };
-        let mut rest = state.segments(prefix, query.from.as_deref().unwrap_or_default());
+        let mut rest = state.billed_segments(prefix, query.from.as_deref().unwrap_or_default());
         let page = rest.by_ref().take(query.limit.unwrap_or(DEFAULT_LIMIT).min(MAX_LIMIT));
         UsageReport {
             total: describe(prefix, false),
-            segments: page.map(|(segment, first)| describe(segment, segment == first)).collect(),
-            next: rest.next().map(|(_, first)| first.to_owned()),
+            segments: page.map(|(segment, first)| describe(&segment, segment == first)).collect(),
+            next: rest.next().map(|(_, first)| first.to_string()),
             max_age_seconds: MAX_AGE_SECONDS,
         }
     }

@@ -8,6 +8,7 @@
 mod access;
 mod audit;
 mod body;
+mod caller;
 mod dashboard;
 mod deadline;
 mod diagnosis;
@@ -25,6 +26,7 @@ mod policy_status;
 mod problem;
 mod quorum;
 mod quota_scan;
+mod reach;
 mod readiness;
 mod resources;
 mod route;

@@ -29,7 +29,7 @@ pub(crate) async fn propose(state: &AdminState, command: Command) -> Result<Outc
             | Command::SetAutoRebalance(headwater_node_metadata::AutoRebalance { enabled: false, .. })
     ) || command.as_activate() == Some(Digest::BUILTIN);
     crate::quorum::require(state)?;
-    let result = state.metadata.propose(command).await;
+    let result = state.metadata.propose(crate::audit::authored(command)).await;
     // A rejection waits too: it may be the response to a retry.
     if result.is_ok() && is_urgent {
         state.env.timeout(URGENT_ARCHIVE_TIMEOUT, wait_for_archive(state)).await;
@@ -49,7 +49,7 @@ pub(crate) async fn wait_for_archive(state: &AdminState) -> Result<(), Problem> 
 /// Turns a failed or rejected proposal into a problem.
 pub(crate) fn check_outcome(result: Result<Outcome, ProposeError>) -> Result<Outcome, Problem> {
     match result {
-        Ok(Outcome::Rejected(rejection)) => Err(Problem::new(status(&rejection), rejection.to_string())),
+        Ok(Outcome::Rejected(rejection)) => Err(rejected(&rejection)),
         Ok(outcome) => Ok(outcome),
         Err(error @ ProposeError::TooLarge { .. }) => {
             Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()))
@@ -58,12 +58,17 @@ pub(crate) fn check_outcome(result: Result<Outcome, ProposeError>) -> Result<Out
     }
 }
 
+pub(crate) fn rejected(rejection: &Rejection) -> Problem {
+    Problem::new(status(rejection), rejection.to_string())
+}
+
 fn status(rejection: &Rejection) -> StatusCode {
     match rejection {
         Rejection::NoStream(_) | Rejection::NoPolicy(_) | Rejection::NoPin(_) | Rejection::NoToken(_) => {
             StatusCode::NOT_FOUND
         }
         Rejection::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
+        Rejection::Invalid(_) => StatusCode::BAD_REQUEST,
         // This concerns the proposer's own session, so a retry can succeed.
         Rejection::NotRegistered { .. } => StatusCode::SERVICE_UNAVAILABLE,
         _ => StatusCode::CONFLICT,

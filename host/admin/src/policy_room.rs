@@ -24,7 +24,7 @@ pub(crate) async fn make_room(state: &AdminState, upload: Upload<'_>) -> Result<
 
     let mut removed = Vec::new();
     for policy in obsolete {
-        let result = state.metadata.propose(Command::RemovePolicy { policy }).await;
+        let result = state.metadata.propose(crate::audit::authored(Command::RemovePolicy { policy })).await;
         // A concurrent push may have removed it.
         if !matches!(result, Ok(Outcome::Rejected(Rejection::NoPolicy(_)))) {
             check_outcome(result)?;

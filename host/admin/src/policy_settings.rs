@@ -6,9 +6,12 @@ use crate::resources::shipped::update_hint;
 use crate::{AdminState, Problem};
 use headwater_node_admin_api::policies::{FailureMode, PolicySettings};
 use headwater_node_metadata::decision::{Config, MAX_CONFIG, OnFailure, Settings};
+use headwater_node_metadata::version::V23;
 use headwater_node_metadata::{Digest, View};
-use headwater_node_policy::{CheckError, rules, shipped};
+use headwater_node_policy::CheckError;
+use headwater_node_policy::report::Report;
 use http::StatusCode;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// What a request says about a policy's settings.
@@ -81,7 +84,7 @@ impl Requested<'_> {
             Some(FailureMode::Fallback) => OnFailure::Fallback,
             Some(FailureMode::Refuse) => OnFailure::Refuse,
             None if can_refuse => OnFailure::Refuse,
-            None if is_update(view, policy) && !view.policy_settings().can_refuse => {
+            None if is_update(view, policy) && !view.policy_settings().fails_closed_by_default() => {
                 view.policy_settings().on_failure
             }
             None => OnFailure::Fallback,
@@ -118,6 +121,8 @@ pub(crate) async fn validate(state: &AdminState, policy: Digest, config: &Config
     }
     check_rules(state, policy, config).await?;
 
+    check_version(state, policy, config).await?;
+
     let config = config.clone();
     let result = run_validation(state, move |policies, nodes, has_time| {
         policies.check_config(policy, &config, nodes, has_time)
@@ -138,9 +143,8 @@ async fn check_rules(state: &AdminState, policy: Digest, config: &Config) -> Res
     }
 
     let config = config.clone();
-    let checked = run_validation(state, move |policies, _, _| match policies.trial(policy, &config) {
-        Ok(trial) => rules::check(&trial, &config),
-        Err(_) => Ok(()),
+    let checked = run_validation(state, move |policies, _, _| {
+        policies.report(policy, &config).unwrap_or_else(Report::failed).check()
     });
     checked
         .await?
@@ -162,18 +166,20 @@ pub(crate) async fn warnings(
     let evaluation = state.controller.evaluate(view, move |view, _| {
         let trial = policies.trial(policy, &config).ok()?;
         let mut warnings = trial.warnings(&view.candidates(trial.description().needs));
-        if trial.description().name == "rules" {
-            warnings.extend(rules::hidden_routes(&trial, &config));
-            warnings.extend(unknown_addresses(view, &config));
-        }
+        let report = policies.report(policy, &config).unwrap_or_else(Report::failed);
+        // A stored configuration may have errors, which the policy may also list among its warnings.
+        let is_new = |error: &&String| !warnings.iter().any(|warning| error.contains(warning));
+        let errors = Vec::from_iter(report.errors.iter().filter(is_new).cloned());
+        warnings.extend(errors);
+        warnings.extend(report.warnings);
+        warnings.extend(unknown_addresses(view, report.addresses));
         Some(warnings)
     });
     evaluation.await.ok().flatten().unwrap_or_default()
 }
 
-/// Warns about each named address in a configuration of `rules` that no node has.
-fn unknown_addresses(view: &View, config: &Config) -> Vec<String> {
-    let mut names = shipped::addresses_in_rules(config.text());
+/// Warns about each of these named addresses that no node has.
+fn unknown_addresses(view: &View, mut names: BTreeSet<String>) -> Vec<String> {
     for addresses in view.registered_nodes().filter_map(|node| view.addresses(node.id)) {
         names.retain(|name| !addresses.contains_key(name));
     }
@@ -184,6 +190,26 @@ fn unknown_addresses(view: &View, config: &Config) -> Vec<String> {
         )
     };
     names.into_iter().map(warning).collect()
+}
+
+/// Refuses a configuration that reads stream labels while a node might run it without them.
+async fn check_version(state: &AdminState, policy: Digest, config: &Config) -> Result<(), Problem> {
+    let version = state.metadata.view().version();
+    if version >= V23 {
+        return Ok(());
+    }
+
+    let config = config.clone();
+    let reads_labels = run_validation(state, move |policies, _, _| {
+        policies.trial(policy, &config).is_ok_and(|trial| !trial.label_keys().is_empty())
+    });
+    if reads_labels.await? {
+        return Err(Problem::conflict(format!(
+            "a policy that reads stream labels requires cluster version {V23}, but the cluster is at {version}: \
+             upgrade all nodes and run `headwater upgrade finalize`"
+        )));
+    }
+    Ok(())
 }
 
 /// The settings of the active policy.

@@ -2,13 +2,14 @@
 
 use crate::extract::PathParam;
 use crate::openapi::{self, NotFound};
+use crate::reach::Reach;
 #[cfg(any(debug_assertions, feature = "faults"))]
 use crate::resources::faults;
 use crate::resources::{
-    activation, balance, cluster, defaults, erasure, events, explain, health, metrics, nodes, pins,
-    placements, policies, policy_failures, policy_routes, preview, problems, purge, rebalance, rehearsal,
-    removal, retention, role, shadow, shipped, simulation, streams, subscriptions, tail, tenants, tokens,
-    top, traffic, transfers, upgrade,
+    activation, balance, cluster, defaults, erasure, events, explain, health, holds, labels, metrics, nodes,
+    pins, placements, policies, policy_failures, policy_routes, preview, problems, purge, rebalance,
+    rehearsal, removal, retention, role, shadow, shipped, simulation, streams, subscriptions, tail, tenants,
+    tokens, top, traffic, transfers, upgrade,
 };
 use crate::route::{changes, polls, reads, reads_data, rehearses};
 use crate::router::RouteTable;
@@ -24,7 +25,7 @@ pub(crate) fn table() -> RouteTable {
         dashboard: crate::dashboard::router(),
         resources: vec![
             reads(routes!(metrics::get)),
-            reads(routes!(role::get)),
+            reads(routes!(role::get)).for_managers(Reach::Anywhere),
             reads(routes!(problems::list)),
             reads(routes!(traffic::get)),
             reads(routes!(traffic::history)),
@@ -44,13 +45,25 @@ pub(crate) fn table() -> RouteTable {
             changes(routes!(removal::readmit), "readmit", "readmitted", "{a node}").at_any_version(),
             reads(routes!(streams::list)),
             reads_data(routes!(tail::read)),
-            reads(routes!(defaults::list)),
-            changes(routes!(defaults::set), "set", "set", "the defaults of {a prefix}"),
-            changes(routes!(defaults::remove), "remove", "removed", "the defaults of {a prefix}"),
-            reads(routes!(tenants::usage)),
-            reads(routes!(tenants::list)),
-            changes(routes!(tenants::set), "set", "set", "the quota of {a prefix}"),
-            changes(routes!(tenants::remove), "remove", "removed", "the quota of {a prefix}"),
+            reads(routes!(defaults::list)).for_managers(Reach::Filtered),
+            changes(routes!(defaults::set), "set", "set", "the defaults of {a prefix}")
+                .for_managers(Reach::ExactPrefix),
+            changes(routes!(defaults::remove), "remove", "removed", "the defaults of {a prefix}")
+                .for_managers(Reach::ExactPrefix),
+            reads(routes!(tenants::usage)).for_managers(Reach::Prefix),
+            reads(routes!(tenants::list)).for_managers(Reach::Filtered),
+            changes(routes!(tenants::set), "set", "set", "the quota of {a prefix}")
+                .for_managers(Reach::Quota),
+            changes(routes!(tenants::remove), "remove", "removed", "the quota of {a prefix}")
+                .for_managers(Reach::Quota),
+            reads(routes!(labels::list)).for_managers(Reach::Prefix),
+            changes(routes!(labels::change), "change", "changed", "the labels of {a prefix}")
+                .unless(labels::is_dry_run)
+                .for_managers(Reach::InnerPrefix),
+            reads(routes!(holds::list)).for_managers(Reach::Filtered),
+            changes(routes!(holds::place), "place", "placed", "a hold on {a prefix}")
+                .for_managers(Reach::Prefix),
+            changes(routes!(holds::release), "release", "released", "the hold on {a prefix}"),
             reads(routes!(subscriptions::list)),
             changes(routes!(transfers::start), "move", "started moving", "{a stream}"),
             changes(routes!(transfers::cancel), "cancel", "cancelled", "the transfer of {a stream}"),
@@ -85,15 +98,18 @@ pub(crate) fn table() -> RouteTable {
             changes(routes!(pins::acquire), "acquire", "acquired", "{a pin}"),
             polls(routes!(pins::renew), "renew", "renewed", "{a pin}"),
             changes(routes!(pins::release), "release", "released", "{a pin}"),
-            reads(routes!(tokens::list)),
-            changes(routes!(tokens::create), "create", "created", "{a token}"),
-            changes(routes!(tokens::revoke), "revoke", "revoked", "{a token}"),
+            reads(routes!(tokens::list)).for_managers(Reach::Filtered),
+            changes(routes!(tokens::create), "create", "created", "{a token}").for_managers(Reach::Filtered),
+            changes(routes!(tokens::revoke), "revoke", "revoked", "{a token}").for_managers(Reach::Filtered),
             reads(routes!(document)),
         ],
-        stream: reads(routes!(streams::get)),
+        stream: reads(routes!(streams::get)).for_managers(Reach::Stream),
         stream_actions: vec![
             changes(routes!(streams::accept_loss), "accept", "accepted", "the data loss of {a stream}"),
-            changes(routes!(retention::set), "set", "set", "the retention of {a stream}"),
+            changes(routes!(retention::set), "set", "set", "the retention of {a stream}")
+                .for_managers(Reach::Stream),
+            changes(routes!(retention::set_ttl), "set", "set", "the TTL of {a stream}")
+                .for_managers(Reach::Stream),
             changes(routes!(retention::trim), "trim", "trimmed", "{a stream}"),
         ],
         undocumented: vec![

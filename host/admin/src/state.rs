@@ -56,6 +56,8 @@ pub struct AdminState {
     pub certificates: Vec<Arc<Certificate>>,
     /// Finds the problems of this node and of the cluster.
     pub diagnosis: Arc<Diagnosis>,
+    /// The rates of tokens that have none of their own.
+    pub token_limits: headwater_node_metadata::access::RateLimits,
     /// The plan of a rebalance that may be confirmed.
     pub last_dry_run: LastDryRun,
 }
@@ -67,7 +69,7 @@ pub(crate) struct RouterState {
     pub token: Option<Arc<str>>,
     /// Permits only routes that read or rehearse.
     pub read_token: Option<Arc<str>>,
-    /// Dry runs with the read-only token take turns, so that an operator's change waits for at most one of them.
+    /// Dry runs of readers and managers take turns, so that an operator's change waits for at most one of them.
     pub reader_turn: Arc<tokio::sync::Mutex<()>>,
     pub refusals: Arc<RefusalLog>,
     /// The last change that was recorded, and when.

@@ -53,7 +53,7 @@ mod variables;
 use self::cluster::{doctor, upgrade};
 use self::help::{completions, version};
 use self::recovery::{backup, restore, verify};
-use self::tenants::{defaults, erasure, purge, quota, usage};
+use self::tenants::{defaults, erasure, hold, purge, quota, usage};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use futures_util::FutureExt;
 use headwater_node_admin_api::Exit;
@@ -108,9 +108,15 @@ enum Command {
     /// Set the default TTL, retention and close timer of new streams, by prefix.
     Defaults(defaults::DefaultsArgs),
     /// Show the streams, retained bytes and quotas of each segment below a prefix.
+    ///
+    /// A prefix with a quota also has totals of appended bytes, read bytes and requests, which only grow.
     Usage(usage::UsageArgs),
-    /// Limit the streams, bytes and live readers of a prefix.
+    /// Limit the streams, bytes, live readers and rates of a prefix.
     Quota(quota::QuotaArgs),
+    /// Keep all data below a prefix until the hold is released, or list the holds.
+    ///
+    /// Deletes and trims are refused, and expiry and retention wait. Appends, reads, quotas and close timers go on.
+    Hold(hold::HoldArgs),
     /// Erase deleted, expired and trimmed data from the stores now, instead of by the deadline.
     ///
     /// Live data that shares an object with it is copied. Forks and backups keep their data.
@@ -120,7 +126,8 @@ enum Command {
     /// Print the cluster's settings as a file for `apply`.
     ///
     /// The file has the nodes' slots and labels, the policy, automatic rebalancing, the deadline for erasure, defaults
-    /// and quotas, but no tokens. It names your own component by its digest, and `policy pull` saves that component.
+    /// and quotas, but no tokens, holds or labels of prefixes. It names your own component by its digest, and
+    /// `policy pull` saves that component.
     Export {
         #[command(flatten)]
         admin: client::AdminFlags,
@@ -252,6 +259,7 @@ async fn dispatch(command: Command, env: Env) -> anyhow::Result<ExitCode> {
         Command::Defaults(args) => defaults::run(args, env).boxed_local(),
         Command::Usage(args) => usage::run(args, env).boxed_local(),
         Command::Quota(args) => quota::run(args, env).boxed_local(),
+        Command::Hold(args) => hold::run(args, env).boxed_local(),
         Command::Purge(args) => purge::run(args, env).boxed_local(),
         Command::Erasure(args) => erasure::run(args, env).boxed_local(),
         Command::Export { admin } => settings::export(admin, env).boxed_local(),

@@ -12,15 +12,15 @@ use serde::{Deserialize, Serialize};
 pub struct UsagePage {
     /// The prefix as a whole.
     pub total: Usage,
-    /// The segments that have streams.
+    /// The segments that have streams or totals.
     pub segments: Vec<Usage>,
     /// The `from` argument for the next page, or `None` on the last.
     pub next: Option<String>,
-    /// Appends of the last this many seconds may be missing from the byte counts.
+    /// The last this many seconds may be missing from the byte counts and the totals.
     pub max_age_seconds: u64,
 }
 
-/// What the streams of a prefix hold.
+/// What the streams of a prefix hold, and their traffic. Only a prefix that has or had a quota has totals of that.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Usage {
@@ -32,6 +32,14 @@ pub struct Usage {
     pub bytes: u64,
     /// The quota of exactly this prefix.
     pub quota: Option<Quota>,
+    /// Bytes that appends and creates have stored.
+    pub appended_bytes: Option<u64>,
+    /// Bytes sent to readers.
+    pub read_bytes: Option<u64>,
+    /// Admitted requests.
+    pub requests: Option<u64>,
+    /// When these totals begin, in Unix milliseconds. `None` until something is counted.
+    pub since_ms: Option<u64>,
 }
 
 /// The limits of a prefix. `None` is unlimited.
@@ -44,6 +52,10 @@ pub struct Quota {
     pub bytes: Option<u64>,
     /// Live readers on each node.
     pub live_readers: Option<u64>,
+    /// Requests per second on each node.
+    pub request_rate: Option<u64>,
+    /// Body bytes per second on each node.
+    pub byte_rate: Option<u64>,
 }
 
 pub async fn page(session: &Session, prefix: &str, from: Option<&str>) -> Result<UsagePage> {

@@ -112,7 +112,7 @@ fn node_changes(old: Option<&Node>, new: &Node, view: &View) -> Vec<String> {
 
 fn policy_change(entry: &Audit) -> Option<String> {
     let name = if entry.name.is_empty() { "native" } else { &entry.name };
-    Some(match entry.change {
+    let change = match entry.change {
         PolicyChange::Put => format!("policy {name} pushed"),
         PolicyChange::Refused => format!("policy {name} rejected: {}", entry.why),
         PolicyChange::Activated => format!("policy {name} activated"),
@@ -127,7 +127,12 @@ fn policy_change(entry: &Audit) -> Option<String> {
         PolicyChange::ShadowEnded => format!("stopped shadowing policy {name}"),
         // Part of an activation.
         PolicyChange::Limited(_) => return None,
-    })
+    };
+
+    match &entry.added.author {
+        Some(author) => Some(format!("{change} (by {author})")),
+        None => Some(change),
+    }
 }
 
 /// One change for each source, target and cause, so that a large rebalance does not displace all other events.

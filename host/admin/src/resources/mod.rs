@@ -10,6 +10,8 @@ pub(crate) mod explain;
 #[cfg(any(debug_assertions, feature = "faults"))]
 pub(crate) mod faults;
 pub(crate) mod health;
+pub(crate) mod holds;
+pub(crate) mod labels;
 mod lifted;
 pub(crate) mod metrics;
 pub(crate) mod nodes;

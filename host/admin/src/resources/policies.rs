@@ -105,6 +105,7 @@ fn audit_log(view: &View) -> Vec<AuditEntry> {
             index: entry.index,
             at_ms: entry.at_ms,
             by: entry.by.to_string(),
+            token: entry.added.author.as_ref().map(super::tokens::describe_author),
             change,
             faults,
             digest: entry.policy.to_string(),
@@ -306,7 +307,7 @@ async fn reject(state: &AdminState, name: &str, component: &[u8], error: &CheckE
     reason.truncate(reason.floor_char_boundary(MAX_REASON_BYTES));
     let policy = headwater_node_policy::digest_of(component);
     let command = Command::RefusePolicy { name: name.into(), policy, why: reason.as_str().into() };
-    if let Err(error) = state.metadata.propose(command).await {
+    if let Err(error) = state.metadata.propose(crate::audit::authored(command)).await {
         tracing::debug!(%error, "failed to record rejected policy in the audit log");
     }
     Problem::new(StatusCode::UNPROCESSABLE_ENTITY, reason)

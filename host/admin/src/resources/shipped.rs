@@ -10,19 +10,17 @@ use crate::policy_status::policy_name;
 use headwater_node_admin_api::policies::PushedPolicy;
 use headwater_node_admin_api::shipped::ShippedPolicy;
 use headwater_node_metadata::{Digest, View};
+use headwater_node_policy::report::is_released_rules;
 use headwater_node_policy::{digest_of, shipped};
 use http::StatusCode;
 
-/// Digest prefixes of `rules` in earlier releases. An upgrade does not replace a stored component.
-const EARLIER_RULES: [&str; 2] = ["efaa5e93e277aae1", "7ed8e7d57faf5437"];
-
 /// Text to append when `policy` rejects a configuration. Empty unless this binary has a newer version of it.
 pub(crate) fn update_hint(view: &View, policy: Digest) -> String {
-    if !EARLIER_RULES.iter().any(|prefix| policy.to_string().starts_with(prefix)) {
+    if !is_released_rules(policy) {
         return String::new();
     }
     format!(
-        ". This `rules` component is from an earlier release; to use newer keys such as `pattern`, first run \
+        ". This `rules` component is from an earlier release; to use newer keys such as `when`, first run \
          `headwater policy push builtin:rules --name {}`",
         policy_name(view, policy)
     )

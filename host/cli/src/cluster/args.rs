@@ -3,7 +3,7 @@
 use crate::address::stream_path;
 use crate::client::AdminFlags;
 use clap::Subcommand;
-use headwater_node_admin_api::values::{LabelList, duration, label_list, size};
+use headwater_node_admin_api::values::{duration, size};
 use std::time::Duration;
 
 #[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,25 +77,11 @@ pub(crate) enum ClusterCommand {
         #[command(flatten)]
         admin: AdminFlags,
     },
-    /// Set or remove node labels, which policies can use for placement.
+    /// Set, remove or show the labels of a node or a prefix, which policies can use.
     ///
-    /// Other labels are kept. Streams then leave the node if the policy forbids it.
-    Label {
-        /// Node ID.
-        id: u64,
-        /// Labels to set, separated by spaces or commas. An item without `=` continues the previous value.
-        #[arg(value_name = "K=V", required_unless_present = "remove", value_parser = label_list)]
-        labels: Vec<LabelList>,
-        /// Comma-separated labels to remove. Can be repeated.
-        #[arg(long, value_name = "K")]
-        remove: Vec<String>,
-        /// Change nothing, and report the streams that the active policy would leave without a node, or forbid on the
-        /// node where they are open.
-        #[arg(long)]
-        dry_run: bool,
-        #[command(flatten)]
-        admin: AdminFlags,
-    },
+    /// Other labels are kept. Streams then leave the nodes that the policy forbids. A stream has the labels of every
+    /// prefix that covers it, and the longer prefix wins for a key.
+    Label(super::label::LabelArgs),
     /// Stop placing streams on a node and transfer its streams to other nodes.
     Drain {
         /// Node ID.
@@ -171,7 +157,7 @@ pub(crate) enum ClusterCommand {
         #[command(flatten)]
         admin: AdminFlags,
     },
-    /// Set or show a stream's retention limits. Omitted limits are unchanged.
+    /// Set or show a stream's retention limits and TTL. Omitted ones are unchanged.
     Retain {
         /// Stream name (its URL path).
         #[arg(value_parser = stream_path)]
@@ -182,7 +168,11 @@ pub(crate) enum ClusterCommand {
         /// Maximum size of retained data, for example 10GB or 1.5GiB.
         #[arg(long, value_name = "SIZE", value_parser = size)]
         bytes: Option<u64>,
-        /// Clear all limits except those set by this command.
+        /// Delete the stream after it has been idle for this long, counted from now, or never with `none`. Replaces
+        /// an expiry time too.
+        #[arg(long, value_name = "TIME|none", value_parser = super::streams::parse_ttl)]
+        ttl: Option<headwater_node_admin_api::retention::TtlRequest>,
+        /// Clear the limits on age and size, except those set by this command. The TTL stays.
         #[arg(long)]
         forever: bool,
         #[command(flatten)]

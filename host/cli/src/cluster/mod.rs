@@ -5,6 +5,7 @@ mod balance;
 mod change;
 pub(crate) mod doctor;
 mod explain;
+mod label;
 mod nodes;
 mod rebalance;
 mod removal;
@@ -39,9 +40,7 @@ pub(crate) async fn run(command: ClusterCommand, env: Env) -> anyhow::Result<Exi
         ClusterCommand::Slots { id, slots, dry_run, admin } => {
             change::run(&admin, &env, id, Change::Slots(slots), dry_run).await?;
         }
-        ClusterCommand::Label { id, labels, remove, dry_run, admin } => {
-            change::run(&admin, &env, id, Change::Labels { set: labels.concat(), remove }, dry_run).await?;
-        }
+        ClusterCommand::Label(args) => label::run(args, &env).await?,
         ClusterCommand::Drain { id, wait, dry_run, admin } => {
             change::run(&admin, &env, id, Change::Drain { wait }, dry_run).await?;
         }
@@ -81,9 +80,9 @@ pub(crate) async fn run(command: ClusterCommand, env: Env) -> anyhow::Result<Exi
             let stream = streams::cancel_transfer(&client(&admin)?, &name).await?;
             summary::print(&stream, admin.json, summary::location)?;
         }
-        ClusterCommand::Retain { name, age, bytes, forever, admin } => {
+        ClusterCommand::Retain { name, age, bytes, ttl, forever, admin } => {
             let limits = RetentionRequest { age: age.map(show_duration), bytes };
-            let stream = streams::retain(&client(&admin)?, &name, limits, forever).await?;
+            let stream = streams::retain(&client(&admin)?, &name, limits, forever, ttl).await?;
             summary::print(&stream, admin.json, summary::stream)?;
         }
         ClusterCommand::Trim { name, before, older_than, keep, admin } => {

@@ -24,7 +24,7 @@ pub(crate) const GROUPS: Groups = &[
     ),
     ("Manage nodes", &["slots", "label", "drain", "undrain", "evict", "remove", "readmit", "upgrade"]),
     ("Place streams on nodes", &["transfer", "rebalance", "policy"]),
-    ("Retain and erase stream data", &["retain", "trim", "defaults", "purge", "erasure"]),
+    ("Retain and erase stream data", &["retain", "trim", "defaults", "hold", "purge", "erasure"]),
     ("Manage access and tenants", &["token", "usage", "quota"]),
     ("Keep settings in a file", &["export", "apply"]),
     ("Back up and recover", &["backup", "verify", "restore", "keep-state"]),

@@ -7,7 +7,7 @@ use anyhow::Context;
 use headwater_node_admin_api::Exit;
 use headwater_node_env::Env;
 use headwater_node_metadata::decision::Config;
-use headwater_node_policy::{FuelBudget, Report, Trial, rules, shipped};
+use headwater_node_policy::{FuelBudget, Report, Trial};
 use serde_json::json;
 
 /// Checks a component for a cluster of this many nodes.
@@ -20,6 +20,7 @@ pub(crate) fn run(
 ) -> anyhow::Result<Exit> {
     let (report, cost) =
         headwater_node_policy::check(component, config, nodes, Some(console("")), &*env.clock)?;
+    let has_reports = report.has_reports();
     let Report { description, needs_request, headers, missing_config, .. } = report;
     let total_fuel = report.place_fuel + cost.map_or(0, |cost| cost.load_fuel);
     let digest = headwater_node_policy::digest_of(component).to_string();
@@ -28,13 +29,13 @@ pub(crate) fn run(
     let place_limit = budget.scale(limits.place_fuel(nodes.max(1) * 10));
     let route_limit = budget.scale(limits.route_fuel);
 
-    let warnings = match config.filter(|_| is_rules(component)) {
-        Some(config) => {
-            let policy = Trial::load(component, config)?;
-            rules::check(&policy, config).context("invalid rules")?;
-            rules::hidden_routes(&policy, config)
+    let warnings = match config {
+        Some(config) if has_reports => {
+            let findings = Trial::load(component, config)?.report(config);
+            findings.check().context("invalid rules")?;
+            findings.warnings
         }
-        None => Vec::new(),
+        _ => Vec::new(),
     };
     warnings.iter().for_each(|warning| note!("warning: {}", sanitize(warning)));
 
@@ -45,6 +46,7 @@ pub(crate) fn run(
             "summary": description.summary,
             "needs": { "labels": description.needs.labels, "load": description.needs.load, "request": needs_request },
             "headers": headers,
+            "stream_labels": { "place": report.label_keys.place, "route": report.label_keys.route },
             "missing_config": missing_config,
             "warnings": warnings,
             "digest": digest,
@@ -64,14 +66,21 @@ pub(crate) fn run(
     out!("digest       {digest}");
     out!("size         {} bytes of {}", report.size, headwater_node_policy::MAX_COMPONENT_BYTES);
     out!("exports      {}", report.exports.join(", "));
-    let needs: Vec<_> =
-        [("labels", description.needs.labels), ("load", description.needs.load), ("request", needs_request)]
-            .into_iter()
-            .filter_map(|(input, needed)| needed.then_some(input))
-            .collect();
+    let inputs = [
+        ("labels", description.needs.labels),
+        ("load", description.needs.load),
+        ("request", needs_request),
+        ("stream labels", !report.label_keys.is_empty()),
+    ];
+    let needs = Vec::from_iter(inputs.into_iter().filter_map(|(input, needed)| needed.then_some(input)));
     out!("needs        {}", if needs.is_empty() { "nothing".to_owned() } else { needs.join(", ") });
     if !headers.is_empty() {
         out!("headers      {}", headers.join(", "));
+    }
+    for (decision, keys) in [("place", &report.label_keys.place), ("route", &report.label_keys.route)] {
+        if !keys.is_empty() {
+            out!("{decision} reads  the stream labels {}", keys.join(", "));
+        }
     }
     if budget != FuelBudget::STANDARD {
         out!("fuel budget  {budget} times the standard");
@@ -91,8 +100,4 @@ pub(crate) fn run(
     out!("route        {} fuel of {route_limit}", report.route_fuel);
     out!("no imports; deterministic across fresh instances and two engines");
     Ok(Exit::Done)
-}
-
-pub(crate) fn is_rules(component: &[u8]) -> bool {
-    shipped::get("rules") == Some(component)
 }

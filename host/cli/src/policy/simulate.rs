@@ -9,8 +9,10 @@ use crate::paths;
 use anyhow::{Context, ensure};
 use clap::Args;
 use headwater_node_admin_api::Exit;
+use headwater_node_admin_api::values::label_list;
 use headwater_node_env::Env;
-use headwater_node_policy::{History, Trial, rules};
+use headwater_node_metadata::{StreamLabels, check_label};
+use headwater_node_policy::{History, Trial};
 use headwater_node_rehearsal::simulate::{
     Grouping, Named, Setup, Simulated, Split, agreement, parse_event, parse_nodes, recorded, replay, simulate,
 };
@@ -47,6 +49,9 @@ pub(crate) struct SimulateArgs {
     /// Number of tenants to spread the streams across.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     tenants: u64,
+    /// Labels of every stream, as its prefixes would give them.
+    #[arg(long, value_name = "K=V,...", value_parser = stream_labels)]
+    stream_labels: Option<StreamLabels>,
     /// Node that receives every request. By default, the clients of each stream connect to one random node.
     #[arg(long, value_name = "NAME")]
     proposer: Option<String>,
@@ -88,6 +93,14 @@ pub(crate) fn run(args: &SimulateArgs, env: &Env, as_json: bool) -> anyhow::Resu
     if let Some(path) = &args.against {
         policies.push(load_policy(env, path, args.against_config.as_deref(), "--against: ")?);
     }
+    if let Some(labels) = &args.stream_labels {
+        let labelled = |(policy, component): Policy| (policy.with_stream_labels(labels.clone()), component);
+        policies = policies.into_iter().map(labelled).collect();
+    } else if policies.iter().any(|(policy, _)| !policy.label_keys().place.is_empty()) {
+        note!(
+            "warning: the policy reads stream labels, but the streams have none; give them with --stream-labels"
+        );
+    }
     let nodes = match args.timeline.is_selected() {
         true => over_time(args, env, &setup, &policies, as_json)?,
         false => step_by_step(args, env, setup, &policies, as_json)?,
@@ -105,11 +118,17 @@ pub(crate) fn run(args: &SimulateArgs, env: &Env, as_json: bool) -> anyhow::Resu
     Ok(Exit::Done)
 }
 
+fn stream_labels(text: &str) -> Result<StreamLabels, String> {
+    let labels = label_list(text)?;
+    labels.iter().try_for_each(|(key, value)| check_label(key, value))?;
+    Ok(labels.into_iter().collect())
+}
+
 fn load_policy(env: &Env, path: &Path, config: Option<&Path>, label: &'static str) -> anyhow::Result<Policy> {
     let source = Source::read(env, path, config)?;
     let component = build::component_of(&source, env)?;
     let policy = configure(&source, &load(env, &source, &component, label)?)?;
-    for warning in rules::hidden_routes(&policy, &source.config.unwrap_or_default()) {
+    for warning in policy.report(&source.config.unwrap_or_default()).findings() {
         note!("{label}warning: {warning}");
     }
     Ok((policy, component))

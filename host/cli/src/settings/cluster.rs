@@ -2,7 +2,8 @@
 
 use super::model::{Defaults, Each, Erasure, Item, Labels, Node, Policy, Rebalance, Settings};
 use super::scalars::{
-    Age, Auto, Budget, CloseAfter, Cooldown, Deadline, Faults, Limit, Mode, RetainedSize, Size, Slots,
+    Age, Auto, Budget, ByteRate, CloseAfter, Cooldown, Deadline, Faults, Limit, Mode, RequestRate,
+    RetainedSize, Size, Slots,
 };
 use crate::client::{AdminClient, decode};
 use anyhow::{Error, Result, ensure};
@@ -50,6 +51,8 @@ impl Cluster {
                 streams: Some(Limit(limits.streams)),
                 bytes: Some(Size(limits.bytes)),
                 live_readers: Some(Limit(limits.live_readers)),
+                request_rate: Some(RequestRate(limits.request_rate)),
+                byte_rate: Some(ByteRate(limits.byte_rate)),
             };
             settings.insert(Item::Quota { prefix, each }, limits.into());
         }

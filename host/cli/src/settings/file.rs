@@ -94,7 +94,8 @@ impl File {
         let each = quota.each.take().map(Table::from);
         let own = Table::from(quota);
         if each.as_ref().unwrap_or(&own).is_empty() {
-            return Err(self.mistake(key, "a quota needs `streams`, `bytes` or `live-readers`"));
+            let cause = "a quota needs `streams`, `bytes`, `live-readers`, `request-rate` or `byte-rate`";
+            return Err(self.mistake(key, cause));
         }
 
         if !own.is_empty() {

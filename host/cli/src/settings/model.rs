@@ -1,7 +1,8 @@
 //! The tables of a file of settings. `None` is a key that the file omits. Pure.
 
 use super::scalars::{
-    Age, Auto, Budget, CloseAfter, Cooldown, Deadline, Faults, Limit, Mode, RetainedSize, Size, Slots,
+    Age, Auto, Budget, ByteRate, CloseAfter, Cooldown, Deadline, Faults, Limit, Mode, RequestRate,
+    RetainedSize, Size, Slots,
 };
 use super::value::{Table, Value};
 use headwater_node_admin_api::values;
@@ -91,11 +92,20 @@ table!(Defaults, "a table such as { ttl = \"30d\" }", {
     open_on_create: bool,
     close_after: CloseAfter,
 });
-table!(Quota, "a table such as { streams = 100 }", { streams: Limit, bytes: Size, live_readers: Limit, each: Each });
+table!(Quota, "a table such as { streams = 100 }", {
+    streams: Limit,
+    bytes: Size,
+    live_readers: Limit,
+    request_rate: RequestRate,
+    byte_rate: ByteRate,
+    each: Each,
+});
 table!(Each, "the limits of each segment, as in each = { streams = 100 }", {
     streams: Limit,
     bytes: Size,
     live_readers: Limit,
+    request_rate: RequestRate,
+    byte_rate: ByteRate,
 });
 
 #[derive(Clone, Deserialize)]

@@ -2,7 +2,9 @@
 
 pub(crate) mod defaults;
 pub(crate) mod erasure;
+pub(crate) mod hold;
 pub(crate) mod inheritance;
+pub(crate) mod labels;
 mod limit;
 pub(crate) mod purge;
 pub(crate) mod quota;

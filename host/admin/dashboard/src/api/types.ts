@@ -4,7 +4,7 @@
 export type NodeId = number | string
 
 export interface Access {
-  role: "operator" | "reader"
+  role: "operator" | "reader" | "manager"
 }
 
 export interface Problem {
@@ -67,6 +67,7 @@ export interface TrafficHistory {
 export interface TrafficRates {
   appends: number
   bytes: number
+  read_bytes: number
   readers: number
 }
 
@@ -134,6 +135,7 @@ export interface Stream {
   eof: boolean
   close_reason: string | null
   close_after_seconds: number | null
+  hold?: string
   damaged: boolean
   transfer: { source: NodeId; target: NodeId } | null
   waits_for: string | null
@@ -148,7 +150,7 @@ export interface PrefixUsage {
   prefix: string
   streams: number
   bytes: number
-  quota: { streams: number | null; bytes: number | null; live_readers: number | null } | null
+  quota: Record<"streams" | "bytes" | "live_readers" | "request_rate" | "byte_rate", number | null> | null
 }
 
 export interface UsageReport {
@@ -175,6 +177,8 @@ export interface PlacementEvent {
 
 export interface Explanation {
   stream: Stream
+  /** Absent from the response of an earlier release. */
+  labels?: Record<string, string>
   chosen: PlacementEvent | null
   history: PlacementEvent[]
   now: Decision | null
@@ -240,6 +244,7 @@ export interface AuditEntry {
   why: string | null
   config_digest: string | null
   config_kept: boolean
+  token?: { id: string; name: string | null }
 }
 
 export interface PolicyList {

@@ -73,6 +73,11 @@ function Facts({ explanation: { stream, labels } }: { explanation: Explanation }
       <Fact name="Expires">
         <Expiry {...stream} />
       </Fact>
+      {stream.hold !== undefined && (
+        <Fact name="Hold">
+          On <Text>{stream.hold}</Text>, so nothing is deleted or trimmed
+        </Fact>
+      )}
       {!stream.eof && stream.close_after_seconds !== null && (
         <Fact name="Closes">After {duration(stream.close_after_seconds)} without an append or a renewal</Fact>
       )}

@@ -62,6 +62,8 @@ function Path({ prefix }: { prefix: string }) {
 
 function Total({ streams, bytes: size, quota }: PrefixUsage) {
   const readers = quota?.live_readers ?? null
+  const requestRate = quota?.request_rate ?? null
+  const byteRate = quota?.byte_rate ?? null
   return (
     <dl class="facts totals">
       <div>
@@ -80,6 +82,18 @@ function Total({ streams, bytes: size, quota }: PrefixUsage) {
         <div>
           <dt>Live readers</dt>
           <dd>At most {count(readers)} per node</dd>
+        </div>
+      )}
+      {requestRate !== null && (
+        <div>
+          <dt>Request rate</dt>
+          <dd>At most {count(requestRate)}/s per node</dd>
+        </div>
+      )}
+      {byteRate !== null && (
+        <div>
+          <dt>Byte rate</dt>
+          <dd>At most {bytes(byteRate)}/s per node</dd>
         </div>
       )}
     </dl>
