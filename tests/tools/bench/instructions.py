@@ -20,9 +20,12 @@ TASKS = [
 ]
 
 
-async def restart_under_callgrind(binary: Path, nodes: list[Server]) -> None:
-    # A node compiles policies by running /proc/self/exe, which would be valgrind.
-    await load.output(binary, "policy", "activate", "native", f"--admin={nodes[0].admin}")
+async def activate_native(binary: Path, node: Server) -> None:
+    await load.output(binary, "policy", "activate", "native", f"--admin={node.admin}")
+
+
+async def restart_under_callgrind(nodes: list[Server]) -> None:
+    """The nodes must have compiled their policy, because under valgrind they cannot start the compiler."""
     options = ["--tool=callgrind", "--instr-atstart=no", "--fair-sched=yes", f"--callgrind-out-file={PROFILES}/%p"]
     options += [f"--toggle-collect={task}" for task in TASKS]
     for node in nodes:
@@ -52,7 +55,8 @@ async def appends(settings: Settings) -> AsyncIterator[LabelledRow]:
     with Testbed() as testbed:
         flags = ["--routing=forward", "--evict-after=60s"]
         nodes = await testbed.cluster(settings.binary, 2, *flags, joining=["--slots=0"])
-        await restart_under_callgrind(settings.binary, nodes)
+        await activate_native(settings.binary, nodes[0])
+        await restart_under_callgrind(nodes)
         owner, other = nodes
         await load.create(owner.url, STREAMS)
         await load.wrk(owner.url, CONNECTIONS, STREAMS, 2)
@@ -76,7 +80,8 @@ async def tokens(settings: Settings) -> AsyncIterator[LabelledRow]:
     PROFILES.mkdir()
     with Testbed() as testbed:
         nodes = await testbed.cluster(settings.binary, 1, "--evict-after=60s", "--sse-life=1h")
-        await restart_under_callgrind(settings.binary, nodes)
+        await activate_native(settings.binary, nodes[0])
+        await restart_under_callgrind(nodes)
         [node] = nodes
         await control(nodes, "instrumentation", "on")
 

@@ -26,6 +26,7 @@ import forwarding
 import history
 import instructions
 import jobs
+import labels
 import lifetime
 import monitoring
 import policies
@@ -37,6 +38,7 @@ import restart
 import s3
 import security
 import single
+import tenant_instructions
 import tenants
 import traffic
 import training
@@ -83,6 +85,9 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[LabelledRow]]] = {
     "quota-appends": tenants.appends,
     "quota-creates": tenants.creates,
     "usage": tenants.usage,
+    "tenant-instructions": tenant_instructions.appends,
+    "signups": labels.signups,
+    "label-memory": labels.memory,
     "neighbour": tenants.neighbour,
     "long-names": tenants.long_names,
     "s3-interval": s3.interval,
@@ -158,7 +163,7 @@ def main() -> None:
         type=int,
         help="the number of streams, where a benchmark has many",
     )
-    parser.add_argument("--tenants", type=int, help="for `quota-appends`, `quota-creates` and `usage`")
+    parser.add_argument("--tenants", type=int, help="the number of tenants, where a benchmark has many")
     parser.add_argument(
         "--only",
         type=int,
