@@ -17,6 +17,7 @@ const THREE_NODES: &str = include_str!("../../docs/guide/three-nodes.md");
 const CHOOSING_A_STORE: &str = include_str!("../../docs/guide/choosing-a-store.md");
 const FAILURES: &str = include_str!("../../docs/guide/failures.md");
 const BACKUP: &str = include_str!("../../docs/guide/backup.md");
+const TENANTS: &str = include_str!("../../docs/tenants.md");
 const RECOVERY: &str = include_str!("../../docs/recovery.md");
 
 fn replace(page: &str, text: &str, replacement: &str) -> Result<String> {
@@ -65,6 +66,33 @@ fn the_tutorial_works() {
 }
 
 #[test]
+fn a_tenant_is_led_from_signup_to_erasure() {
+    run(async {
+        let mut reader = Reader::new().await?;
+        reader.keep_running("headwater dev --nodes 1 -- --auth required").await?;
+        let (signup, rest) = split(TENANTS, "## Bill a tenant")?;
+        reader.follow(signup).await?;
+        reader.enter("headwater label /tenants/acme/", "...plan...pro...").await?;
+        reader.enter("! headwater nodes", "...needs the `admin` permission...").await?;
+
+        let (life, removal) = split(rest, "## Remove a tenant")?;
+        reader.follow(life).await?;
+        reader.enter("headwater append /tenants/acme/chat again", "").await?;
+
+        reader.follow(removal).await?;
+        reader.enter("! headwater append /tenants/acme/chat late", "...revoked...").await?;
+        reader.enter("headwater quota list | grep -c acme || true", "0").await?;
+        reader.enter("grep -rl hello headwater-dev/store || echo erased", "erased").await?;
+
+        // The records name the token, and `admin` does what the admin token does.
+        let create = "headwater token create --name 'our ci' --prefix / --allow admin";
+        reader.enter(&format!("export HEADWATER_ADMIN_TOKEN=$({create})"), "").await?;
+        reader.enter("headwater policy rollback", "").await?;
+        reader.enter("headwater policy log", r#"...rolled back (by token ... "our ci")"#).await
+    });
+}
+
+#[test]
 #[ignore = "long"]
 fn the_http_requests_work() {
     run(async {
@@ -80,7 +108,9 @@ fn the_http_requests_work() {
 #[ignore = "long"]
 fn the_first_rules_are_deployed() {
     run(async {
-        let (page, _) = split(FIRST_POLICY, "## Write your own")?;
+        let (rules, rest) = split(FIRST_POLICY, "## Write your own")?;
+        let (_, labels) = split(rest, "## Decide by tenant")?;
+        let page = &[rules, labels].concat();
         let mut reader = Reader::new().await?;
         reader.keep_running("headwater dev").await?;
         reader.follow(&mask(page, &["4ff9f359b491", "3 requests", "3 unchanged", "index 29"])?).await

@@ -180,6 +180,14 @@ async fn cover_owner(coverage: &mut Coverage, node: &Node) -> Result<()> {
     coverage.request(node, 410, "PUT", "/described/late", &fork, "").await?;
     coverage.request(node, 201, "PUT", "/described/late", &fork[..1], "").await?;
 
+    // A hold refuses both.
+    let held = "/described/held";
+    let created = coverage.request(node, 201, "PUT", held, &[BYTES], "kept").await?;
+    let end = created.header("stream-next-offset").context("no offset")?;
+    node.command(&["hold", held]).await?;
+    coverage.request(node, 409, "POST", &format!("{held}/__ds/trim?before={end}"), &[], "").await?;
+    coverage.request(node, 409, "DELETE", held, &[], "").await?;
+
     // A deleted stream that is retained for its fork.
     coverage.request(node, 201, "PUT", "/described/fork", &[("stream-forked-from", stream)], "").await?;
     coverage.request(node, 204, "DELETE", stream, &[], "").await?;
@@ -661,6 +669,8 @@ fn admin_responses_match_the_document() {
         cover_policies(&mut coverage, node).await?;
         cover_defaults(&mut coverage, node).await?;
         cover_quotas(&mut coverage, node).await?;
+        cover_labels(&mut coverage, node).await?;
+        cover_holds(&mut coverage, node).await?;
         cover_pins(&mut coverage, node).await?;
         let purge = coverage.call(node, 200, "POST", "/admin/purge", json!({})).await?;
         coverage.call(node, 200, "POST", "/admin/purge", json!({ "index": purge["index"] })).await?;
@@ -697,6 +707,9 @@ fn admin_responses_match_the_document() {
             // Before cluster versions 15 and 23.
             "POST /admin/nodes/{node}/readmit 409",
             "POST /admin/pins/{pin} 409",
+            "POST /admin/holds 409",
+            "DELETE /admin/holds 409",
+            "POST /admin/streams/{stream}/ttl 409",
             // When the metadata log has stopped.
             "GET /health 503",
             // For a stream that lost part of its WAL.
@@ -776,6 +789,7 @@ async fn cover_streams(coverage: &mut AdminCoverage, cluster: &Cluster) -> Resul
     for (change, right, wrong) in [
         ("trim", json!({ "keep": 0 }), json!({})),
         ("retention", json!({ "age": "7d" }), json!({ "age": "x" })),
+        ("ttl", json!({ "ttl": "7d" }), json!({})),
     ] {
         let unknown = format!("/admin/streams/unknown/{change}");
         coverage.call(node, 404, "POST", &unknown, right.clone()).await?;
@@ -890,6 +904,21 @@ async fn cover_policies(coverage: &mut AdminCoverage, node: &Node) -> Result<()>
     Ok(())
 }
 
+async fn cover_holds(coverage: &mut AdminCoverage, node: &Node) -> Result<()> {
+    headwater_harness::Client::new().create(node.url("/held/s")).await?;
+    for (status, prefix) in [(400, "held"), (200, "/held/")] {
+        coverage.call(node, status, "POST", "/admin/holds", json!({ "prefix": prefix })).await?;
+    }
+    for path in ["/admin/holds", "/admin/streams/held/s"] {
+        coverage.call(node, 200, "GET", path, Value::Null).await?;
+    }
+    coverage.call(node, 409, "POST", "/admin/streams/held/s/trim", json!({ "keep": 0 })).await?;
+    for (status, query) in [(400, ""), (404, "?prefix=/"), (200, "?prefix=/held/")] {
+        coverage.call(node, status, "DELETE", &format!("/admin/holds{query}"), Value::Null).await?;
+    }
+    Ok(())
+}
+
 async fn cover_quotas(coverage: &mut AdminCoverage, node: &Node) -> Result<()> {
     for (status, request) in [
         (400, json!({ "prefix": "/a/" })),
@@ -905,6 +934,26 @@ async fn cover_quotas(coverage: &mut AdminCoverage, node: &Node) -> Result<()> {
         coverage.call(node, status, "DELETE", &format!("/admin/quotas{query}"), Value::Null).await?;
     }
     Ok(())
+}
+
+async fn cover_labels(coverage: &mut AdminCoverage, node: &Node) -> Result<()> {
+    node.admin().put_policy("probe", prebuilt("probe")?).await?.expect(201)?;
+    let refusing = json!({ "digest": "probe", "config": "place-label banned", "check": false });
+    node.admin().activate_with(refusing).await?;
+    headwater_harness::Client::new().create(node.url("/l/a/s")).await?;
+
+    for (status, request) in [
+        (400, json!({ "prefix": "/l/" })),
+        (200, json!({ "prefix": "/l/a/", "set": { "plan": "pro" } })),
+        (409, json!({ "prefix": "/l/a/", "set": { "banned": "yes" } })),
+        (200, json!({ "prefix": "/l/a/", "set": { "banned": "yes" }, "force": true, "dry_run": true })),
+    ] {
+        coverage.call(node, status, "POST", "/admin/labels", request).await?;
+    }
+    for (status, path) in [(200, "/admin/labels?prefix=/l/&limit=1"), (400, "/admin/labels?prefix=l")] {
+        coverage.call(node, status, "GET", path, Value::Null).await?;
+    }
+    node.admin().rollback().await.map(drop)
 }
 
 async fn cover_defaults(coverage: &mut AdminCoverage, node: &Node) -> Result<()> {

@@ -26,6 +26,12 @@ const RELEASED_POLICIES: [(&str, &str); 10] = [
     ("tenant-shuffle", "a658db3f9e76d13b27cd8e3e10375e75c4c490415d00b09d4353c97bf4c58c7b"),
     ("zone-affinity", "2f1507aff3aa296975076e95824cd4e9161a4398a86568d665acdeaec4de4674"),
 ];
+/// Those of 0.2.0 that its transcripts name.
+const POLICIES_OF_0_2: [(&str, &str); 3] = [
+    ("least-ratio", "3fdccb7bb1e4a0e44afee5ccf6bd63fee2261ae9841fb2c503e2c3064c6be9a4"),
+    ("rules", "4ff9f359b491cfc05c6338859fddbe09b76da7bc3ba22ceef049ffef94977de3"),
+    ("zone-affinity", "225e00c33f5ad48f332d4acf18e728be401fff025d22d441f80da30f4ec33ab8"),
+];
 /// Stands for the client URL of the node.
 const URL: &str = "{url}";
 
@@ -47,21 +53,31 @@ pub struct Step {
     pub expect: Value,
 }
 
-/// Replaces the versions and digests of the embedded policies, whole or abbreviated.
-fn with_released_digests(mut text: String) -> String {
-    for (name, released) in RELEASED_POLICIES {
+/// Replaces the digests of the embedded policies, whole or abbreviated.
+fn with_digests(mut text: String, policies: &[(&str, &str)]) -> String {
+    for (name, released) in policies {
         let component =
             headwater_node_policy::shipped::get(name).expect("a released policy is still shipped");
         let digest = headwater_node_policy::digest_of(component).to_string();
         text = text.replace(&digest, released).replace(&digest[..12], &released[..12]);
     }
+    text
+}
+
+/// Describes the embedded policies as the releases before 0.2.0 did.
+fn with_released_digests(text: String) -> String {
+    let mut text = with_digests(text, &RELEASED_POLICIES);
     // `rules` has a new version, and its scenarios have the nodes' load.
     while let Some((before, rest)) = text.split_once("\\nload = { appends")
         && let Some((_, after)) = rest.split_once('}')
     {
         text = format!("{before}{after}");
     }
-    text.replace("\"0.5.0\"", "\"0.4.0\"").replace("rules 0.5.0", "rules 0.4.0")
+    for version in ["0.5.0", "0.6.0"] {
+        text = text.replace(&format!("\"{version}\""), "\"0.4.0\"");
+        text = text.replace(&format!("rules {version}"), "rules 0.4.0");
+    }
+    text
 }
 
 /// `run` adds a random parameter to the content type of its stream.
@@ -202,6 +218,8 @@ impl Replay<'_> {
         let mut actual = without_run_ids(actual.to_string());
         if self.sandbox.release.predates_0_2() {
             actual = with_released_digests(actual);
+        } else {
+            actual = with_digests(actual, &POLICIES_OF_0_2).replace("rules 0.6.0", "rules 0.5.0");
         }
         let released_version = format!("\"{}\"", self.sandbox.release.version);
         let actual = actual.replace(concat!('"', env!("CARGO_PKG_VERSION"), '"'), &released_version);

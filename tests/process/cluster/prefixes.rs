@@ -71,6 +71,8 @@ fn deleting_by_prefix_counts_asks_and_spares_other_streams() {
             node.command(&["token", "create", "--prefix", root, "--allow", "read", "--name", name]).await?;
             node.command(&["defaults", "set", &format!("{root}/d/"), "--ttl", "1d"]).await?;
             node.command(&["quota", "set", root, "--each", "--streams", "5"]).await?;
+            node.command(&["label", root, "plan=pro"]).await?;
+            node.command(&["label", &format!("{root}/l/"), "kind=log"]).await?;
             let spec = json!({ "type": "pull-wake", "pattern": "none/*", "wake_stream": "wake" });
             let subscription = client.put(node.url(&format!("{root}/__ds/subscriptions/{name}")));
             subscription.body(spec.to_string()).send().await?.expect(201)?;
@@ -83,12 +85,44 @@ fn deleting_by_prefix_counts_asks_and_spares_other_streams() {
             ensure!(printed.contains(expected) && !printed.contains("/ab"), "{printed}");
         }
         ensure!(printed.contains("`headwater delete STREAM`:\n    /a\n"), "{printed}");
+        ensure!(printed.contains("--remove KEY`:\n    /a/ plan=pro\n    /a/l/ kind=log\n"), "{printed}");
         for (path, status) in [("/a/__ds/subscriptions/inside", 404), ("/ab/__ds/subscriptions/outside", 200)]
         {
             client.get(node.url(path)).send().await?.expect(status)?;
         }
         assert_eq!(names(node).await?, ["/a", "/ab", "/ab/1", "/fork"]);
         assert_eq!(client.read_all(&node.url("/fork")).await?, "data");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_delete_by_prefix_that_meets_a_hold_deletes_nothing() {
+    run(async {
+        let cluster = headwater_harness::cluster!().nodes(1).each(|settings| {
+            settings.args.push("--allow-listing".to_owned());
+        });
+        let cluster = cluster.start().await?;
+        let (node, client) = (cluster.node(1), cluster.client());
+        let streams = ["/t/a/1", "/t/held/below/1"];
+        for name in streams {
+            client.create(node.url(name)).await?;
+        }
+        let subscription = node.url("/t/held/__ds/subscriptions/s");
+        let spec = json!({ "type": "pull-wake", "pattern": "none/*", "wake_stream": "wake" });
+        client.put(&subscription).body(spec.to_string()).send().await?.expect(201)?;
+
+        node.command(&["hold", "/t/held/"]).await?;
+        for prefix in ["/t/", "/t/held/", "/t/held/below/"] {
+            let printed = delete(node, &["--prefix", prefix, "--yes"], "", 1).await?;
+            ensure!(printed.contains("/t/held/ is on hold, so nothing was deleted"), "{printed}");
+        }
+        assert_eq!(names(node).await?, streams);
+        client.get(&subscription).send().await?.expect(200)?;
+
+        node.command(&["hold", "/t/held/", "--release"]).await?;
+        delete(node, &["--prefix", "/t/", "--yes"], "", 0).await?;
+        ensure!(names(node).await?.is_empty());
         Ok(())
     });
 }
@@ -166,15 +200,12 @@ fn the_webhooks_of_a_removed_tenant_do_not_follow_the_next() {
 }
 
 #[test]
-fn the_token_of_the_manual_removes_a_tenant() {
+fn a_token_that_cannot_read_removes_a_tenant() {
     run(async {
         let cluster = headwater_harness::cluster!().nodes(1).arg("--auth", "required");
         let cluster = cluster.admin_token("operator").start().await?;
         let node = cluster.node(1);
-        let page = include_str!("../../../docs/tenants.md");
-        let (_, command) =
-            page.split_once("HEADWATER_TOKEN=$(headwater ").context("no token in the manual")?;
-        let command = Vec::from_iter(command.split(')').next().unwrap_or_default().split(' '));
+        let command = ["token", "create", "--prefix", "/tenants/acme", "--allow", "list,delete,subscribe"];
         let admin_file = cluster.dir().join("operator").display().to_string();
         std::fs::write(&admin_file, "operator")?;
         let as_operator =

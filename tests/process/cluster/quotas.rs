@@ -20,20 +20,18 @@ fn a_tenant_reaches_its_quota_and_gets_a_larger_one() {
         client.get(node.url("/tenants/a/1?offset=-1")).send().await?.expect(200)?;
 
         let lines = node.command(&["usage", "/tenants", "--json"]).await?;
-        let quota = json!({ "streams": 2, "bytes": 1024, "live_readers": 0 });
+        let quota = json!({ "streams": 2, "bytes": 1024, "live_readers": 0, "request_rate": null, "byte_rate": null });
+        let segments = lines.lines().map(serde_json::from_str).collect::<Result<Vec<Value>, _>>()?;
+        let stored =
+            |usage: &Value| json!([usage["prefix"], usage["streams"], usage["bytes"], usage["quota"]]);
         assert_eq!(
-            lines.lines().map(serde_json::from_str).collect::<Result<Vec<Value>, _>>()?,
-            [
-                json!({ "prefix": "/tenants/a/", "streams": 2, "bytes": 10, "quota": quota }),
-                json!({ "prefix": "/tenants/b/", "streams": 1, "bytes": 5, "quota": quota }),
-            ]
+            Vec::from_iter(segments.iter().map(stored)),
+            [json!(["/tenants/a/", 2, 10, quota]), json!(["/tenants/b/", 1, 5, quota])]
         );
         let table = node.command(&["usage", "/tenants/"]).await?;
         let rows = Vec::from_iter(table.lines().map(|row| Vec::from_iter(row.split_whitespace()).join(" ")));
-        assert_eq!(
-            [&rows[1], &rows[3]],
-            ["/tenants/a/ 2 10 B 2 1.0 KiB 0 streams", "/tenants/ (total) 3 15 B - - - -"]
-        );
+        ensure!(rows[1].starts_with("/tenants/a/ 2 10 B 2 1.0 KiB 0 streams "), "{table}");
+        assert_eq!(rows[3], "/tenants/ (total) 3 15 B - - - - - - - -");
 
         // One node knows all of its bytes, so the refusal is immediate.
         client.append(node.url("/tenants/b/1"), "x".repeat(1024)).await?;

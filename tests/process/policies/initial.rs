@@ -118,11 +118,7 @@ fn the_initial_policy_may_be_a_file_of_rules() {
         node.start().await?;
         ensure!(node.command(&["policy", "config"]).await?.contains(FIRST));
         ensure!(node.admin().policies().await?["settings"]["on_failure"] == "refuse");
-        ensure!(
-            warning(node).await?.is_none() && node.log().contains("has a hidden route"),
-            "{}",
-            node.log()
-        );
+        ensure!(warning(node).await?.is_none() && node.log().contains("never applies"), "{}", node.log());
 
         fs::write(&rules, EDITED)?;
         node.restart_hard().await?;

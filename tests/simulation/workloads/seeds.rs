@@ -48,6 +48,8 @@ pub const WAL_STORES: Workload =
     Workload { simulate: disaster::wal_stores::simulate, test: "a_few_wal_store_disasters_pass" };
 pub const CONSTRAINTS: Workload =
     Workload { simulate: constraints::simulate, test: "a_few_constrained_seeds_pass" };
+pub const LABELS: Workload =
+    Workload { simulate: constraints::simulate_labels, test: "a_few_label_seeds_pass" };
 pub const OUTAGES: Workload = Workload { simulate: outages::simulate, test: "a_few_outage_seeds_pass" };
 pub const REVIVALS: Workload = Workload { simulate: revivals::simulate, test: "a_few_revival_seeds_pass" };
 pub const WRONG_STORE: Workload =
@@ -56,7 +58,7 @@ pub const REPLIES: Workload = Workload { simulate: replies::simulate, test: "a_f
 pub const DATABASE_FAILOVER: Workload =
     Workload { simulate: database_failover::simulate, test: "a_few_database_failovers_pass" };
 
-const OTHER_WORKLOADS: [Workload; 14] = [
+const OTHER_WORKLOADS: [Workload; 15] = [
     ANY_NODE,
     NO_RETRY,
     AVAILABILITY,
@@ -66,6 +68,7 @@ const OTHER_WORKLOADS: [Workload; 14] = [
     DISASTER,
     WAL_STORES,
     CONSTRAINTS,
+    LABELS,
     OUTAGES,
     REVIVALS,
     WRONG_STORE,
@@ -163,6 +166,11 @@ fn a_few_wal_store_disasters_pass() {
 #[test]
 fn a_few_constrained_seeds_pass() {
     run_here(CONSTRAINTS, seeds(1, 2));
+}
+
+#[test]
+fn a_few_label_seeds_pass() {
+    run_here(LABELS, seeds(1, 2));
 }
 
 #[test]
@@ -287,6 +295,12 @@ fn many_wal_store_disasters_pass() {
 #[ignore = "long"]
 fn many_constrained_seeds_pass() {
     run_in_parallel(CONSTRAINTS, seeds(1, 500));
+}
+
+#[test]
+#[ignore = "long"]
+fn many_label_seeds_pass() {
+    run_in_parallel(LABELS, seeds(1, 200));
 }
 
 #[test]

@@ -1,15 +1,19 @@
 //! Clusters with `--auth required`.
 
+mod admins;
 mod app_token;
 mod batches;
+mod billing;
 mod dry_runs;
 mod endings;
 mod jwt;
+mod managers;
 mod omitted;
 mod open;
 mod outages;
 mod peers;
 mod permissions;
+mod rates;
 mod restored_keys;
 mod revocation;
 mod routes;

@@ -40,6 +40,20 @@ fn a_backup_has_committed_and_uncommitted_data_and_producers() {
 }
 
 #[test]
+fn a_backup_has_the_holds() {
+    on_wal(Wal::Files, async |source, mut copy| {
+        assert_eq!(source.admin(1, Method::POST, "/admin/holds", r#"{"prefix":"/t/"}"#).await.status, 200);
+        send(&source, Method::PUT, "/t/s", &[("stream-ttl", "1")], "kept").await;
+        back_up(&source, &copy).await.unwrap();
+        restore(&mut copy).await;
+
+        sleep(COMMIT).await;
+        assert_eq!(copy.follow_retrying(1, Method::DELETE, "/t/s", "").await.status, 409);
+        assert_eq!(copy.read(1, "/t/s").await, "kept");
+    });
+}
+
+#[test]
 fn a_backup_has_the_defaults_of_prefixes() {
     on_wal(Wal::Files, async |source, mut copy| {
         let set = source.admin(1, Method::POST, "/admin/defaults", r#"{"prefix":"/","ttl":"1h"}"#).await;
@@ -52,6 +66,24 @@ fn a_backup_has_the_defaults_of_prefixes() {
             assert_eq!(response.status, status);
             assert_eq!(response.headers["stream-ttl"], "3600");
         }
+    });
+}
+
+#[test]
+fn a_backup_has_the_labels_of_prefixes() {
+    on_wal(Wal::Files, async |source, mut copy| {
+        for change in [
+            r#"{"prefix":"/t/","set":{"plan":"free","region":"eu","status":"new"}}"#,
+            r#"{"prefix":"/t/acme/","set":{"plan":"pro"}}"#,
+            r#"{"prefix":"/t/","remove":["status"]}"#,
+        ] {
+            assert_eq!(source.admin(1, Method::POST, "/admin/labels", change).await.status, 200);
+        }
+        back_up(&source, &copy).await.unwrap();
+        restore(&mut copy).await;
+
+        let labels = copy.parts(1).metadata.view().stream_labels("/t/acme/log");
+        assert_eq!(labels.to_string(), "plan=pro region=eu");
     });
 }
 

@@ -11,6 +11,7 @@ mod locality;
 mod moves;
 mod pack;
 mod placement;
+mod prefix_labels;
 mod restarts;
 mod rolling;
 mod transfers;

@@ -20,7 +20,13 @@ async fn policy(cluster: &Cluster, arguments: &str, code: u8, texts: &[&str]) ->
     expect_on(cluster, 1, &format!("policy {arguments}"), code, texts).await.map(drop)
 }
 
-async fn deploy_rules(cluster: &Cluster, rules: &str, flags: &str, code: u8, texts: &[&str]) -> Result<()> {
+pub(super) async fn deploy_rules(
+    cluster: &Cluster,
+    rules: &str,
+    flags: &str,
+    code: u8,
+    texts: &[&str],
+) -> Result<()> {
     cluster.write_operator_file("rules.toml", rules)?;
     policy(cluster, format!("deploy rules.toml {flags}").trim_end(), code, texts).await
 }

@@ -1,6 +1,7 @@
 //! Configuring, rehearsing and rolling back a policy, and placing released streams.
 
 mod advice;
+mod default;
 mod deploy;
 mod difference;
 mod explain;
@@ -13,10 +14,12 @@ mod mistakes;
 mod node_changes;
 mod outages;
 mod placing;
+mod plans;
 mod preview;
 mod probation;
 mod random_rules;
 mod rehearsal;
+mod reports;
 mod revivals;
 mod rollback;
 mod routes;
@@ -26,4 +29,5 @@ mod settings;
 mod shadow;
 mod stale_changes;
 mod steps;
+mod stream_labels;
 mod swap;

@@ -70,7 +70,7 @@ fn the_rules_of_an_earlier_release_keep_their_protection() {
     scenario(async |cluster| {
         start(cluster, 1).await?;
         placed_stream(cluster, 1, "/a").await?;
-        cluster.api(1).put_policy("rules", RELEASED_RULES.to_vec()).await?.expect(201)?;
+        cluster.api(1).put_policy("rules", RELEASED_RULES.into()).await?.expect(201)?;
 
         let hidden = "[[route]]\nprefix = '/t/'\n[[route]]\nprefix = '/t/private/'\naction = 'reject'\n";
         for (config, expected) in [(hidden, "line 3"), ("[[route]]\nwhen.a = 'b'", "push builtin:rules")] {

@@ -4,6 +4,7 @@ mod audit;
 mod interruptions;
 mod plans;
 mod races;
+mod rates;
 mod rollouts;
 mod round_trip;
 

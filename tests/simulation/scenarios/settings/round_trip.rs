@@ -32,7 +32,10 @@ async fn change_at_random(cluster: &Cluster, random: &mut Random) -> Result<()> 
     let node = 1 + random.below(2);
 
     let command = match random.below(9) {
-        0 => vec!["quota", "set", prefix, pick(random, &["--streams", "--live-readers"]), &number],
+        0 => {
+            let limit = pick(random, &["--streams", "--live-readers", "--request-rate", "--byte-rate"]);
+            vec!["quota", "set", prefix, limit, &number]
+        }
         1 => vec!["quota", "set", prefix, "--each", "--bytes", size],
         2 => vec!["defaults", "set", prefix, pick(random, &["--ttl", "--retain-age", "--close-after"]), time],
         3 => vec!["defaults", "set", prefix, "--retain-bytes", size],

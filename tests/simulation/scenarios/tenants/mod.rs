@@ -3,4 +3,8 @@
 mod commands;
 mod defaults;
 pub mod erasure;
+mod holds;
+mod label_commands;
+mod metering;
 mod quotas;
+mod ttls;

@@ -28,9 +28,10 @@ async fn expect_recount(cluster: &Cluster, shared: [u64; 2], step: &str) -> Resu
         for stream in &streams {
             bytes += cluster.try_read(1, stream["name"].as_str().context("no name")?).await?.len() as u64;
         }
-        expected.push(
-            json!({ "prefix": prefix, "streams": streams.len(), "bytes": bytes - shared, "quota": null }),
-        );
+        expected.push(json!({
+            "prefix": prefix, "streams": streams.len(), "bytes": bytes - shared, "quota": null,
+            "appended_bytes": null, "read_bytes": null, "requests": null, "since_ms": null,
+        }));
     }
     for node in cluster.running() {
         let report = cluster.api(node).get("/admin/usage?prefix=/t").await?.expect(200)?.json()?;
