@@ -231,6 +231,12 @@ impl Ledger {
         Ledger { log, accounts: Mutex::default(), version, observed, generation: AtomicU64::new(1) }
     }
 
+    /// Makes the quotas of `view` apply to the next request, and returns whether it has any.
+    pub fn follow_quotas(&self, view: &View) -> bool {
+        self.observe(view);
+        view.has_quotas()
+    }
+
     /// Starts a new generation if the quotas have changed, and returns the current one.
     fn observe(&self, view: &View) -> u64 {
         if view.index() <= self.observed.load(Acquire) {
@@ -388,21 +394,16 @@ impl Inner {
 }
 
 impl Streams {
-    /// The counters of the quotas that cover the canonical name in a request.
+    /// The counters of the quotas that cover the canonical name in a request. For an open stream, they are as recent as
+    /// the last [`Ledger::follow_quotas`] or refresh.
     pub fn accounts(&self, name: &str, named: Named) -> Accounts {
         let ledger = &self.inner.ledger;
-        let view = ledger.log.view();
-        if !view.has_quotas() {
-            return Accounts::default();
-        }
-        ledger.observe(&view);
-
         if let Named::Stream(id) = named
             && let Some(stream) = self.inner.registry.get(id)
         {
             return stream.accounts(ledger).0;
         }
-        ledger.named_accounts(&view, name, named)
+        ledger.named_accounts(&ledger.log.view(), name, named)
     }
 
     /// The counters of every prefix with a quota that this node has served, by prefix.

@@ -95,6 +95,7 @@ impl Frontend {
                 revives: false,
                 resends,
                 view_index: 0,
+                has_quotas: false,
             }
         };
         if name != head.uri.path() {

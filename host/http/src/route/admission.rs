@@ -11,6 +11,10 @@ use headwater_node_stream::quota::Named;
 impl Router<'_> {
     /// `stream` is the one that has the request's name.
     pub(super) fn admit(&mut self, stream: Option<StreamId>) -> Result<(), Problem> {
+        if !self.has_quotas {
+            return Ok(());
+        }
+
         let named = match (stream, self.request.operation) {
             (Some(id), _) => Named::Stream(id),
             (None, Operation::Create) => Named::NewStream,

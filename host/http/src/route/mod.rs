@@ -51,6 +51,8 @@ pub(crate) struct Router<'a> {
     pub resends: Resends,
     /// The index of the view by which the request was last routed.
     pub view_index: u64,
+    /// Whether that view has any quota.
+    pub has_quotas: bool,
 }
 
 /// Why a request is routed again.
@@ -104,6 +106,7 @@ impl Router<'_> {
             let (target, route, facts) = {
                 let view = self.input.view(self.exchange.deadline()).await?;
                 self.view_index = view.index();
+                self.has_quotas = shared.ledger.follow_quotas(&view);
                 let stream = view.stream_by_name(self.head.uri.path());
                 let target = stream.map(|stream| Target::of(&view, stream));
                 let (route, facts) = self.inspect(&view, stream)?;
