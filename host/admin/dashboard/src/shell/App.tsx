@@ -42,7 +42,8 @@ function Console() {
     document.title = `${capitalize(view)} · Headwater`
   }, [view])
   useEffect(() => {
-    if (role === "manager") rejection.set("the dashboard needs the `admin` permission, and this token has only `manage`")
+    if (role === "manager")
+      rejection.set("the dashboard needs the `admin` permission, and this token has only `manage`")
   }, [role])
 
   const isCutOff = cluster.data?.stale === true || cluster.data?.quorum === false
