@@ -40,28 +40,25 @@ async def label_tenants(node: Server, count: int) -> None:
     await post_all(f"{node.admin}/admin/labels", map(signup, range(count)), 64)
 
 
-async def memory_after_restart(node: Server) -> int:
-    """A restart frees what the allocator has kept from earlier requests."""
-    await node.stop()
-    node.start()
-    await node.ready()
+async def settled_memory(node: Server) -> int:
     await asyncio.sleep(5)
     return node.memory("RssAnon")
 
 
 async def memory(settings: Settings) -> AsyncIterator[Row]:
-    """What the labels add to a node. The baseline has made as many changes to a single prefix."""
+    """What the labels add to a node. Until it restarts, that includes what the signups have left in its caches."""
     prefixes = settings.tenants or PREFIXES
-    changes = (signup(number) | {"prefix": "/t/0/"} for number in range(prefixes))
-    with Testbed() as plain, Testbed() as labelled:
-        [baseline] = await plain.cluster(settings.binary, 1)
-        [node] = await labelled.cluster(settings.binary, 1)
-        await post_all(f"{baseline.admin}/admin/labels", changes, 64)
-        await label_tenants(node, prefixes)
+    with Testbed() as testbed:
+        [node] = await testbed.cluster(settings.binary, 1)
+        empty = await settled_memory(node)
 
-        await asyncio.sleep(5)
-        running = node.memory("RssAnon") - baseline.memory("RssAnon")
-        restarted = await memory_after_restart(node) - await memory_after_restart(baseline)
+        await label_tenants(node, prefixes)
+        running = await settled_memory(node) - empty
+
+        await node.stop()
+        node.start()
+        await node.ready()
+        restarted = await settled_memory(node) - empty
         yield {"prefixes": prefixes, "running_mib": running / MIB, "restarted_mib": restarted / MIB}
 
 

@@ -8,12 +8,14 @@ from statistics import median
 
 import labels
 import load
-from compare import CONNECTIONS, STREAMS
+from compare import STREAMS
 from instructions import PROFILES, control, restart_under_callgrind, take_count
-from servers import Testbed
+from servers import Server, Testbed
 from settings import LabelledRow, Settings
 
 NAMES = "/t/%d/s"
+# To each stream, in each round.
+APPENDS = 10
 NODE_LABELS = "--label=region=eu", "--label=pool=shared"
 
 RULES_WITH_LABELS = """
@@ -68,27 +70,36 @@ async def count(
             await load.output(binary, "quota", "set", *quota, admin)
         await load.create(node.url, STREAMS, NAMES)
 
-        # Under valgrind, replaying the changes of labels would take minutes.
         await node.stop()
         await restart_under_callgrind(nodes)
+        return await count_on(node, name, settings.repetitions(3))
 
-        async def append(seconds: int) -> float:
-            return (await load.wrk(node.url, CONNECTIONS, STREAMS, seconds, pattern=NAMES))["requests"]
 
-        await append(3)
-        await control(nodes, "instrumentation", "on")
-        await append(5)
+async def count_on(node: Server, name: str, rounds: int) -> float:
+    """Sends a fixed number of appends, because wrk does not count those that it leaves in flight."""
+    body = bytes(1024)
+
+    async def write(stream: int) -> None:
+        for _ in range(APPENDS):
+            url = node.url + NAMES % stream
+            await http.post(url, data=body, skip_auto_headers=["Accept", "Accept-Encoding", "User-Agent"])
+
+    async def write_all() -> None:
+        await asyncio.gather(*map(write, range(STREAMS)))
+
+    async with load.session() as http:
+        await write_all()
+        await control([node], "instrumentation", "on")
+        await write_all()
 
         counts = []
-        for _ in range(settings.repetitions(3)):
-            await control(nodes, "zero")
-            appends = await append(settings.seconds or 4)
-            # wrk does not wait for its last requests.
-            await asyncio.sleep(0.5)
-            await control(nodes, "dump")
-            counts.append(take_count(node, name) / appends)
+        for _ in range(rounds):
+            await control([node], "zero")
+            await write_all()
+            await control([node], "dump")
+            counts.append(take_count(node, name) / (STREAMS * APPENDS))
 
-        return median(counts)
+    return median(counts)
 
 
 def compared(case: str, instructions: float, base: float, limit: float) -> LabelledRow:
