@@ -86,12 +86,14 @@ impl Inner {
             }
 
             drop(in_use);
-            let proven = self.confirm_ownership(&stream).await;
-            let fresh = self.barrier().await;
+            let mut proven = self.confirm_ownership(&stream).await;
+            if proven.is_ok() {
+                proven = self.barrier().await;
+            }
             self.check_session()?;
             // In any other phase a deletion has already started, and its outcome decides.
             if stream.published().phase == Phase::Serving && self.is_expired(&stream) {
-                proven.and(fresh)?;
+                proven?;
                 self.expire_open(&stream);
                 return Err(StreamError::NotFound);
             }
