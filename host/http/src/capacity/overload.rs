@@ -3,7 +3,6 @@
 use super::buffers::SocketState;
 use super::memory::LOW_MEMORY;
 use super::shares::Shares;
-use crate::compression::Link;
 use headwater_node_env::Env;
 use parking_lot::Mutex;
 use std::net::IpAddr;
@@ -89,7 +88,6 @@ pub(crate) struct ClientConnection {
     /// The HTTP/1 input that no request has taken. Counted only with a memory limit.
     pub unparsed: AtomicUsize,
     pub socket: SocketState,
-    pub link: Link,
 }
 
 impl ClientConnection {
@@ -103,7 +101,6 @@ impl ClientConnection {
             requests: AtomicUsize::new(0),
             unparsed: AtomicUsize::new(0),
             socket: SocketState::new(env),
-            link: Link::default(),
         }
     }
 }

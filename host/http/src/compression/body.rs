@@ -1,7 +1,6 @@
 //! Compresses a response body as the client reads it.
 
 use super::encoder::Encoder;
-use super::link::Link;
 use crate::body::{Body, BoxError};
 use bytes::Bytes;
 use headwater_node_env::Env;
@@ -21,9 +20,10 @@ pub(crate) struct Compressor {
     pub _memory: OwnedSemaphorePermit,
     pub threads: Arc<Semaphore>,
     pub env: Env,
-    /// Set if the response is measured.
-    pub link: Option<Link>,
 }
+
+/// The output for a batch, and the compressor unless that batch was the last.
+type Encoded = (Vec<u8>, Option<Compressor>);
 
 impl Compressor {
     /// An error in `body` aborts the result without a trailer, so it cannot pass for a complete response.
@@ -33,28 +33,29 @@ impl Compressor {
         Body::Stream(StreamBody::new(frames).boxed_unsync())
     }
 
-    async fn encode(mut self, input: Vec<u8>, is_last: bool) -> Result<(Vec<u8>, Compressor), BoxError> {
-        if self.link.as_ref().is_some_and(Link::is_fast)
-            && let Some(output) = self.encoder.store(&input, is_last)
-        {
-            return Ok((output, self));
-        }
+    async fn encode(self, input: Vec<u8>) -> Result<Encoded, BoxError> {
         if input.len() <= IN_PLACE_BYTES {
-            return Ok((self.encoder.encode(&input, is_last)?, self));
+            return self.encode_in_place(&input);
         }
 
         // Spawned, so that a body that is no longer polled cannot hold a thread permit.
-        tokio::spawn(self.encode_on_thread(input, is_last)).await?
+        tokio::spawn(self.encode_on_thread(input)).await?
     }
 
-    async fn encode_on_thread(
-        mut self,
-        input: Vec<u8>,
-        is_last: bool,
-    ) -> Result<(Vec<u8>, Compressor), BoxError> {
+    async fn encode_on_thread(self, input: Vec<u8>) -> Result<Encoded, BoxError> {
         let env = self.env.clone();
         let _thread = self.threads.clone().acquire_owned().await?;
-        env.blocking(move || Ok((self.encoder.encode(&input, is_last)?, self))).await
+        env.blocking(move || self.encode_in_place(&input)).await
+    }
+
+    fn encode_in_place(mut self, input: &[u8]) -> Result<Encoded, BoxError> {
+        let is_last = input.len() < BATCH_BYTES;
+        if is_last {
+            return Ok((self.encoder.finish(input)?, None));
+        }
+
+        let output = self.encoder.encode(input)?;
+        Ok((output, Some(self)))
     }
 }
 
@@ -64,11 +65,10 @@ type State = Option<(Compressor, Source)>;
 async fn next_frame(mut state: State) -> Result<Option<(Frame<Bytes>, State)>, BoxError> {
     while let Some((compressor, mut source)) = state {
         let input = source.next_batch().await?;
-        let is_last = input.len() < BATCH_BYTES;
-        let (mut output, compressor) = compressor.encode(input, is_last).await?;
+        let (mut output, compressor) = compressor.encode(input).await?;
         // Connections count the length of what they queue.
         output.shrink_to_fit();
-        state = (!is_last).then_some((compressor, source));
+        state = compressor.map(|compressor| (compressor, source));
         if !output.is_empty() {
             return Ok(Some((Frame::data(output.into()), state)));
         }

@@ -1,22 +1,22 @@
 //! Incremental gzip and zstd, at levels that favour speed. Pure.
 
-use super::gzip::Gzip;
 use super::negotiate::Coding;
-use sirocco::deflate::Level;
+use sirocco::Format;
+use sirocco::deflate::{Level, Writer};
 use std::io::{self, Write};
 
 /// A window of 128 KiB keeps the encoder small.
 const ZSTD_WINDOW_LOG: u32 = 17;
 
 pub(crate) enum Encoder {
-    Gzip(Box<Gzip>),
+    Gzip(Writer<Vec<u8>>),
     Zstd(zstd::Encoder<'static, Vec<u8>>),
 }
 
 impl Encoder {
     pub(crate) fn new(coding: Coding) -> io::Result<Encoder> {
         Ok(match coding {
-            Coding::Gzip => Encoder::Gzip(Box::new(Gzip::new())),
+            Coding::Gzip => Encoder::Gzip(Writer::new(Format::Gzip, Level::FASTEST, Vec::new())),
             Coding::Zstd => {
                 let mut encoder = zstd::Encoder::new(Vec::new(), 1)?;
                 encoder.window_log(ZSTD_WINDOW_LOG)?;
@@ -26,24 +26,32 @@ impl Encoder {
     }
 
     /// Consumes `input` and returns the output that is ready, which may be none.
-    pub(crate) fn encode(&mut self, input: &[u8], is_last: bool) -> io::Result<Vec<u8>> {
+    pub(crate) fn encode(&mut self, input: &[u8]) -> io::Result<Vec<u8>> {
         match self {
-            Encoder::Gzip(gzip) => Ok(gzip.encode(input, Level::FASTEST, is_last)),
+            Encoder::Gzip(encoder) => {
+                encoder.write_all(input)?;
+                // Otherwise the work is left to a later call, which may run in place because its own input is short.
+                encoder.flush()?;
+                Ok(std::mem::take(encoder.get_mut()))
+            }
             Encoder::Zstd(encoder) => {
                 encoder.write_all(input)?;
-                if is_last {
-                    encoder.do_finish()?;
-                }
                 Ok(std::mem::take(encoder.get_mut()))
             }
         }
     }
 
-    /// Like `encode`, but without compressing. Returns `None` for zstd, which is cheap enough.
-    pub(crate) fn store(&mut self, input: &[u8], is_last: bool) -> Option<Vec<u8>> {
+    /// Consumes the last `input` and returns the rest of the output.
+    pub(crate) fn finish(self, input: &[u8]) -> io::Result<Vec<u8>> {
         match self {
-            Encoder::Gzip(gzip) => Some(gzip.encode(input, Level::NONE, is_last)),
-            Encoder::Zstd(_) => None,
+            Encoder::Gzip(mut encoder) => {
+                encoder.write_all(input)?;
+                encoder.finish()
+            }
+            Encoder::Zstd(mut encoder) => {
+                encoder.write_all(input)?;
+                encoder.finish()
+            }
         }
     }
 }

@@ -1,17 +1,15 @@
 //! Negotiated compression of catch-up responses.
 //!
-//! A response is sent uncompressed if all encoders are in use, so compression never fails a read. A long one is
-//! also sent uncompressed on a connection that has proved faster than the encoder.
+//! A response is sent uncompressed if all encoders are in use, so compression never fails a read.
 
 mod body;
 mod encoder;
-mod gzip;
-mod link;
+mod near;
 mod negotiate;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use link::Link;
+pub(crate) use near::is_better_uncompressed;
 pub(crate) use negotiate::is_compressible;
 
 use crate::body::Body;
@@ -62,23 +60,17 @@ impl Compression {
             return Response::from_parts(head, body);
         };
 
-        let link = length.and_then(|length| Link::of(request, length)).filter(|_| coding == Coding::Gzip);
-        let measure = |body| match link.clone() {
-            Some(link) => link.measure(body, self.env.clock.clone()),
-            None => body,
-        };
-
         let etag = head.headers.get(header::ETAG).map(|identity| coding.etag(identity));
         let cached = request.headers.get_all(header::IF_NONE_MATCH);
         let body = if etag.as_ref().is_some_and(|etag| cached.iter().any(|tags| etag::matches(tags, etag))) {
             head.status = StatusCode::NOT_MODIFIED;
             head.headers.remove(header::CONTENT_TYPE);
             Body::Empty
-        } else if let Some(compressor) = self.compressor(coding, link.clone()) {
+        } else if let Some(compressor) = self.compressor(coding) {
             head.headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static(coding.name()));
-            measure(compressor.compress(input(body)))
+            compressor.compress(input(body))
         } else {
-            return Response::from_parts(head, measure(body));
+            return Response::from_parts(head, body);
         };
 
         head.headers.remove(header::CONTENT_LENGTH);
@@ -88,15 +80,10 @@ impl Compression {
         Response::from_parts(head, body)
     }
 
-    /// Returns `None` if the response is better sent as it is.
-    fn compressor(&self, coding: Coding, link: Option<Link>) -> Option<Compressor> {
-        // Even a gzip stream that only stores its data slows Node's `fetch` to a third.
-        if link.as_ref().is_some_and(Link::is_proven_fast) {
-            return None;
-        }
-
+    /// Returns `None` if all encoders are in use.
+    fn compressor(&self, coding: Coding) -> Option<Compressor> {
         let _memory = self.encoders.clone().try_acquire_owned().ok()?;
         let encoder = Encoder::new(coding).ok()?;
-        Some(Compressor { encoder, _memory, threads: self.threads.clone(), env: self.env.clone(), link })
+        Some(Compressor { encoder, _memory, threads: self.threads.clone(), env: self.env.clone() })
     }
 }

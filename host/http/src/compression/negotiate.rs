@@ -15,23 +15,8 @@ impl Coding {
     ///
     /// gzip wins a tie. A relay may pass on a browser's list although it decodes only gzip, as Node 20's `fetch` does.
     pub(crate) fn preferred(headers: &HeaderMap) -> Option<Coding> {
-        let mut gzip = None;
-        let mut zstd = None;
-        let mut identity = None;
-        let mut any = 0.0;
-        for element in fields::list(headers, header::ACCEPT_ENCODING) {
-            let element = String::from_utf8_lossy(element).to_ascii_lowercase();
-            let (name, weight) = element.split_once(';').unwrap_or((&element, "q=1"));
-            let weight = parse_weight(weight).unwrap_or(0.0);
-            match name.trim() {
-                "gzip" | "x-gzip" => gzip = Some(weight),
-                "zstd" => zstd = Some(weight),
-                "identity" => identity = Some(weight),
-                "*" => any = weight,
-                _ => {}
-            }
-        }
-        let [gzip, zstd, identity] = [gzip, zstd, identity].map(|weight| weight.unwrap_or(any));
+        let Weights { gzip, zstd, identity, any } = Weights::of(headers);
+        let [gzip, zstd, identity] = [gzip, zstd, identity].map(|weight| weight.or(any).unwrap_or(0.0));
         let (coding, weight) = if zstd > gzip { (Coding::Zstd, zstd) } else { (Coding::Gzip, gzip) };
         (weight > 0.0 && weight >= identity).then_some(coding)
     }
@@ -47,6 +32,40 @@ impl Coding {
     pub(crate) fn etag(self, identity: &HeaderValue) -> HeaderValue {
         let opaque = identity.to_str().unwrap_or_default().trim_matches('"');
         HeaderValue::try_from(format!("W/\"{opaque}:{}\"", self.name())).expect("the tag is visible ASCII")
+    }
+}
+
+/// Whether the client rules out an uncompressed response.
+pub(super) fn refuses_identity(headers: &HeaderMap) -> bool {
+    let weights = Weights::of(headers);
+    weights.identity.or(weights.any) == Some(0.0)
+}
+
+/// The weights that `Accept-Encoding` states.
+#[derive(Default)]
+struct Weights {
+    gzip: Option<f32>,
+    zstd: Option<f32>,
+    identity: Option<f32>,
+    any: Option<f32>,
+}
+
+impl Weights {
+    fn of(headers: &HeaderMap) -> Weights {
+        let mut weights = Weights::default();
+        for element in fields::list(headers, header::ACCEPT_ENCODING) {
+            let element = String::from_utf8_lossy(element).to_ascii_lowercase();
+            let (name, weight) = element.split_once(';').unwrap_or((&element, "q=1"));
+            let weight = parse_weight(weight).unwrap_or(0.0);
+            match name.trim() {
+                "gzip" | "x-gzip" => weights.gzip = Some(weight),
+                "zstd" => weights.zstd = Some(weight),
+                "identity" => weights.identity = Some(weight),
+                "*" => weights.any = Some(weight),
+                _ => {}
+            }
+        }
+        weights
     }
 }
 

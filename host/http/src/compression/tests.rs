@@ -5,7 +5,6 @@ use http::Request;
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use std::io::{self, Read};
-use std::time::Duration;
 
 fn one_encoder() -> Compression {
     Compression::new(headwater_node_env::sim::World::new(1).env("n1"), ENCODER_BYTES)
@@ -39,7 +38,7 @@ fn decode(coding: &str, bytes: &[u8]) -> io::Result<Vec<u8>> {
 async fn bodies_round_trip_for_any_frame_size() {
     let compression = one_encoder();
     for coding in ["gzip", "zstd"] {
-        for (length, frame_bytes) in [(1024, 1), (50_000, 7), (128 << 10, 1000), (300_000, 300_000)] {
+        for (length, frame_bytes) in [(1024, 1), (50_000, 7), (128 << 10, 1000), (1_100_000, 300_000)] {
             let text = text(length);
             let response =
                 compression.negotiate(&accepting(coding), response(&text, frame_bytes, None), |it| it);
@@ -76,72 +75,6 @@ async fn responses_are_uncompressed_while_all_encoders_are_in_use() {
     assert_eq!(second.into_body().collect().await.unwrap().to_bytes(), text(2000));
     drop(first);
     assert_eq!(get().headers()["etag"], "W/\"1:gzip\"");
-}
-
-const LONG: usize = 16 << 20;
-const FAST: u64 = 1_000_000_000;
-/// 20 Mbit/s.
-const SLOW: u64 = 2_500_000;
-
-fn on_new_connection() -> request::Parts {
-    let mut request = accepting("gzip, deflate");
-    request.extensions.insert(Link::default());
-    request
-}
-
-/// Reads `text` at the bytes per second that `rate` gives for the bytes so far. Returns whether it came as gzip,
-/// and its size on the wire in percent.
-async fn download(request: &request::Parts, text: &[u8], rate: impl Fn(usize) -> u64) -> (bool, usize) {
-    let compression = one_encoder();
-    let response = compression.negotiate(request, response(text, 256 << 10, None), |it| it);
-    let is_gzip = response.headers().contains_key("content-encoding");
-    assert_eq!(response.headers().contains_key("content-length"), !is_gzip);
-
-    let mut body = response.into_body();
-    let mut wire = Vec::new();
-    while let Some(frame) = body.frame().await {
-        let bytes = frame.unwrap().into_data().unwrap();
-        let millis = bytes.len() as u64 * 1000 / rate(wire.len());
-        wire.extend_from_slice(&bytes);
-        if millis > 0 {
-            compression.env.clock.sleep(Duration::from_millis(millis)).await;
-        }
-    }
-
-    let percent = 100 * wire.len() / text.len();
-    assert!(if is_gzip { decode("gzip", &wire).unwrap() } else { wire } == text);
-    (is_gzip, percent)
-}
-
-#[tokio::test(start_paused = true)]
-async fn compression_follows_the_speed_of_the_connection() {
-    let text = text(2 * LONG);
-    let request = on_new_connection();
-    let (is_gzip, percent) = download(&request, &text, |_| FAST).await;
-    assert!(is_gzip && percent > 65, "the first response stops compressing: {percent} %");
-
-    assert!(download(&request, &text[..1 << 20], |_| FAST).await.0, "a short response is compressed");
-    assert_eq!(download(&request, &text[..LONG], |_| SLOW).await, (false, 100));
-    let (is_gzip, percent) = download(&request, &text[..LONG], |_| SLOW).await;
-    assert!(is_gzip && percent < 30, "the connection has become slow: {percent} %");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_response_is_compressed_again_once_the_buffers_are_full() {
-    let rate = |sent| if sent < 3 << 20 { FAST } else { SLOW };
-    let (is_gzip, percent) = download(&on_new_connection(), &text(LONG), rate).await;
-    assert!(is_gzip && percent < 35, "{percent} %");
-}
-
-#[tokio::test(start_paused = true)]
-async fn responses_for_proxies_and_browsers_are_always_compressed() {
-    let text = text(LONG);
-    for header in ["x-forwarded-for", "via", "sec-fetch-site"] {
-        let mut request = on_new_connection();
-        request.headers.insert(header, HeaderValue::from_static("a"));
-        let (is_gzip, percent) = download(&request, &text, |_| FAST).await;
-        assert!(is_gzip && percent < 30, "{header}: {percent} %");
-    }
 }
 
 #[tokio::test]

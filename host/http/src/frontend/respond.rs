@@ -6,6 +6,7 @@ use crate::access;
 use crate::body::Body;
 use crate::capacity::memory::Pressure;
 use crate::capacity::{Abort, RequestCharge};
+use crate::compression::is_better_uncompressed;
 use crate::conn::chunked;
 use crate::cors::Pages;
 use crate::error::Problem;
@@ -285,16 +286,18 @@ impl Frontend {
         }
     }
 
-    /// Turns off compression, here and on the owner, for the last read of an HTTP/1 connection. See [`chunked`].
-    /// Otherwise tells the handler how fast the connection has been.
+    /// Turns off compression, here and on the owner, for a near program, and for the last read of an HTTP/1
+    /// connection. See [`chunked`].
     fn prepare_compression(&self, head: &mut request::Parts) {
+        if !head.headers.contains_key(header::ACCEPT_ENCODING) {
+            return;
+        }
+
+        let remote = self.connection.as_deref().map(|connection| connection.remote);
+        let is_near = remote.is_some_and(|remote| is_better_uncompressed(remote, &head.headers));
         let is_last = self.is_last_read(head) || (head.version < Version::HTTP_2 && self.is_crowding());
-        if is_last || chunked::needs_length(head.version, &head.headers) {
+        if is_near || is_last || chunked::needs_length(head.version, &head.headers) {
             head.headers.remove(header::ACCEPT_ENCODING);
-        } else if let Some(connection) = &self.connection
-            && head.headers.contains_key(header::ACCEPT_ENCODING)
-        {
-            head.extensions.insert(connection.link.clone());
         }
     }
 
