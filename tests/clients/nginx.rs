@@ -107,18 +107,23 @@ async fn nginx_before(dir: &Path, node: u16, directives: &str) -> Result<(Nginx,
 
 const ASKS_FOR_CLOSE: &str = "proxy_http_version 1.1; proxy_set_header Connection close;";
 const KEEPS_CONNECTIONS: &str = r#"proxy_http_version 1.1; proxy_set_header Connection "";"#;
+const NAMES_ITSELF: &str = r#"proxy_set_header Via "1.1 nginx";"#;
 
 #[test]
-fn a_read_is_compressed_only_if_nginx_keeps_its_connections() {
+fn a_read_is_compressed_only_if_nginx_names_itself_and_keeps_its_connections() {
     run(async {
         let cluster = headwater_harness::cluster!().nodes(1).start().await?;
         let client = cluster.client();
         let text = "text ".repeat(10_000);
         client.put(cluster.url(1, "/text")).content_type("text/plain").body(text.clone()).create().await?;
 
-        for (directives, is_compressed) in [(ASKS_FOR_CLOSE, false), (KEEPS_CONNECTIONS, true)] {
+        for (directives, is_compressed) in [
+            (format!("{NAMES_ITSELF} {ASKS_FOR_CLOSE}"), false),
+            (KEEPS_CONNECTIONS.to_owned(), false),
+            (format!("{NAMES_ITSELF} {KEEPS_CONNECTIONS}"), true),
+        ] {
             let (_nginx, base) =
-                nginx_before(cluster.dir(), cluster.node(1).settings().port, directives).await?;
+                nginx_before(cluster.dir(), cluster.node(1).settings().port, &directives).await?;
             let read = client.get(format!("{base}/text")).header("accept-encoding", "gzip");
             let read = read.send().await?.expect(200)?;
             ensure!((read.body == text) != is_compressed, "{directives}: {} bytes", read.body.len());
@@ -151,7 +156,7 @@ fn appends_through_nginx_to_a_crowded_node_all_succeed() {
             let (_nginx, base) = nginx_before(cluster.dir(), node.settings().port, directives).await?;
             let url = format!("{base}/text");
             for _ in 0..200 {
-                client.get(&url).header("accept-encoding", "gzip").send().await?.expect(200)?;
+                client.get(&url).header("accept-encoding", "gzip, identity;q=0").send().await?.expect(200)?;
                 client.post(&url).content_type("text/plain").body("x").send().await?.expect(204)?;
             }
             client.get(format!("{url}?offset=now&live=long-poll")).send().await?.expect(503)?;

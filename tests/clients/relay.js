@@ -9,7 +9,8 @@ const [url] = process.argv.slice(2)
 let coding
 
 const relay = createServer(async (request, response) => {
-  const upstream = await fetch(url, { headers: { "accept-encoding": request.headers["accept-encoding"] } })
+  const headers = { "accept-encoding": request.headers["accept-encoding"], via: "1.1 relay" }
+  const upstream = await fetch(url, { headers })
   coding = upstream.headers.get("content-encoding")
   response.writeHead(upstream.status, { "content-type": upstream.headers.get("content-type") })
   response.end(new Uint8Array(await upstream.arrayBuffer()))

@@ -121,8 +121,9 @@ async fn cover_owner(coverage: &mut Coverage, node: &Node) -> Result<()> {
     }
     let text = "/described/text";
     coverage.request(node, 201, "PUT", text, &[("content-type", "text/plain")], &"a".repeat(2048)).await?;
-    let head = coverage.request(node, 200, "GET", text, &[("accept-encoding", "gzip")], "").await?;
-    let cached = [("accept-encoding", "gzip"), ("if-none-match", head.header("etag").context("no ETag")?)];
+    let gzip = ("accept-encoding", "gzip, identity;q=0");
+    let head = coverage.request(node, 200, "GET", text, &[gzip], "").await?;
+    let cached = [gzip, ("if-none-match", head.header("etag").context("no ETag")?)];
     coverage.request(node, 304, "GET", text, &cached, "").await?;
 
     let page = "/described/page";

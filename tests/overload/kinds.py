@@ -16,6 +16,7 @@ from payloads import (
     LONGEST_VALUE,
     MESSAGE_SIZE,
     TEXT,
+    accepting_only,
     letters,
     longest_content_type,
     payload,
@@ -166,7 +167,7 @@ class Read(Kind):
         def read(name: str, offset: str, pieces: int, encoding: str) -> Request:
             size = pieces * self.piece_size // (1 if encoding == "identity" else 2)
             target = f"{name}?offset={offset}{query}"
-            return Request("GET", target, (("accept-encoding", encoding),), response_size=size)
+            return Request("GET", target, accepting_only(encoding), response_size=size)
 
         reads = []
         for piece in range(self.pieces // 2):

@@ -40,6 +40,11 @@ def longest_content_type(content_type: str) -> str:
     return f"{content_type}; padding=".ljust(LONGEST_VALUE, "p")
 
 
+def accepting_only(encoding: str) -> Headers:
+    """A node compresses for a program on the same machine only if that refuses everything else."""
+    return (("accept-encoding", f"{encoding}, *;q=0"),)
+
+
 @cache
 def padding_headers(size: int) -> Headers:
     value = "p" * (size // PADDING_HEADERS - len("x-padding-00"))

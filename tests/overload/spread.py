@@ -10,7 +10,7 @@ from behaviours import QUICK_READ, RETRY_AFTER, SLOW_READ, drain
 from http1 import Http1Pool
 from http2 import Http2Pool
 from nodes import Nodes
-from payloads import TEXT, letters
+from payloads import TEXT, accepting_only, letters
 from settings import MIB
 from testkit.producer import Producer
 from testkit.waiting import Failure
@@ -34,7 +34,7 @@ class SpreadStalls(Load):
     def __init__(self, protocol: str, query: str = "", encoding: str = "identity") -> None:
         super().__init__()
         self.protocol = protocol
-        headers = (("accept-encoding", encoding),)
+        headers = accepting_only(encoding)
         self.request = Request("GET", f"/large?offset=-1{query}", headers, response_size=LARGE_APPENDS * LARGE_APPEND)
         self.expected = letters(NEIGHBOUR_READ)
 

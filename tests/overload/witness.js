@@ -35,7 +35,11 @@ async function readWithClient() {
     const address = new URL(target)
     if (live) address.searchParams.set("live", live)
 
-    const response = await fetch(address, options)
+    // A compressed response has no length that would reveal a cut. A near program gets one only if it insists.
+    const headers = new Headers(options?.headers)
+    headers.set("accept-encoding", "gzip, identity;q=0")
+
+    const response = await fetch(address, { ...options, headers })
     if (response.ok) stallOnce()
     return response
   }

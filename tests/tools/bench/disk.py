@@ -101,7 +101,10 @@ async def paced_streams(settings: Settings) -> AsyncIterator[Row]:
 
 
 async def catch_up(settings: Settings) -> AsyncIterator[LabelledRow]:
-    """JSON by Node's `fetch`, which accepts gzip, and random bytes by `node:http`, which does not."""
+    """JSON by Node's `fetch`, which accepts gzip, and random bytes by `node:http`, which does not.
+
+    `ratio` compares the median of five reads, and `first_ratio` the first of them.
+    """
 
     async def workload(client: str, mebibytes: int, server: Server) -> Row:
         fill = load.fill_json if client == "fetch" else load.fill
@@ -112,7 +115,8 @@ async def catch_up(settings: Settings) -> AsyncIterator[LabelledRow]:
     for mebibytes in filter(settings.selects, (64, 640)):
         for client in "fetch", "http":
             row = await compare(settings, "mb_per_s", partial(workload, client, mebibytes))
-            yield {"client": client, "mib": mebibytes, **row}
+            first_ratio = row["headwater_first_mb_per_s"] / row["electric_first_mb_per_s"]
+            yield {"client": client, "mib": mebibytes, "first_ratio": first_ratio, **row}
 
 
 async def delivery(settings: Settings) -> AsyncIterator[Row]:

@@ -19,9 +19,10 @@ CURL = ["curl", "-sSf", "--noproxy", "*"]
 BROWSER = ["-Haccept-encoding: gzip, deflate, br, zstd", "-Hsec-fetch-site: same-origin"]
 NODE_FETCH = ["-Haccept-encoding: gzip, deflate", "-Hsec-fetch-mode: cors"]
 LINKS = {
-    "20-mbit": ["--limit-rate", "2500000"],
-    # A node sees a buffering proxy as a client that takes bytes at once, and adds this header.
-    "buffering-proxy": ["-Hx-forwarded-for: 192.0.2.1"],
+    # A program behind a VPN has a private address, so it insists on compression.
+    "20-mbit": ["--limit-rate", "2500000", "-Haccept-encoding: identity;q=0"],
+    # A proxy is near, however distant its client is.
+    "buffering-proxy": ["-Hvia: 1.1 proxy"],
 }
 
 

@@ -68,7 +68,7 @@ async def json_stream(http: aiohttp.ClientSession, url: str) -> None:
         await http.post(url, data=json.dumps(messages), headers=JSON | producer)
     await http.post(url, headers={"stream-closed": "true"})
     for query in "offset=-1", "offset=-1&live=sse", "tail=20":
-        for encoding in "identity", "gzip", "zstd":
+        for encoding in "identity", "gzip, deflate", "gzip, identity;q=0", "zstd, identity;q=0":
             response = await http.get(f"{url}?{query}", headers={"accept-encoding": encoding}, auto_decompress=False)
             await response.read()
     await http.head(url)

@@ -14,7 +14,8 @@ use serde_json::json;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const GZIP: (&str, &str) = ("accept-encoding", "gzip");
+/// A near program must insist on compression.
+const GZIP: (&str, &str) = ("accept-encoding", "gzip, identity;q=0");
 const CLOSE: (&str, &str) = ("connection", "close");
 const EVENTS: (&str, &str) = ("accept", "text/event-stream");
 const MESSAGES: usize = 3_000;

@@ -306,7 +306,7 @@ fn a_compressed_read_is_paced_by_its_original_size() {
         Tenant::new(cluster, "/", None).await?.fill("/long", "x".repeat(MIB)).await?;
         for node in [OWNER, ENTRY] {
             let (tenant, started) = (Tenant::new(cluster, "/", Some(MIB / 4)).await?, Instant::now());
-            let read = tenant.client.get(url(node, "/long")).header("accept-encoding", "gzip");
+            let read = tenant.client.get(url(node, "/long")).header("accept-encoding", "gzip, identity;q=0");
             ensure!(read.send().await?.expect(200)?.body.len() < MIB / 100);
             assert_eq!(started.elapsed().as_secs(), 3, "node {node}");
         }

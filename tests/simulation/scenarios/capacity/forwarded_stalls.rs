@@ -77,7 +77,7 @@ fn the_owner_cuts_stalled_forwarded_responses_and_their_clients_get_errors() {
     scenario(async |cluster| {
         let expected = start(cluster).await?;
         // A compressed response has no length that would reveal a cut.
-        let mut stalled = stall(cluster, "/large?offset=-1", "gzip").await?;
+        let mut stalled = stall(cluster, "/large?offset=-1", "gzip, identity;q=0").await?;
         let cut = others_keep_reading(cluster).await?;
 
         let Stalled { mut socket, head } = stalled.remove(0);

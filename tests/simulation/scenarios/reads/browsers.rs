@@ -36,7 +36,7 @@ fn data_that_could_run_a_script_is_sandboxed() {
                     ensure!(read.header("content-security-policy") == expected, "{kind} {query} on {node}");
                 }
 
-                for coding in ["identity", "gzip"] {
+                for coding in ["identity", "gzip, identity;q=0"] {
                     let get = || client.get(url(node, &stream)).header("accept-encoding", coding);
                     let read = get().send().await?.expect(200)?;
                     ensure!(read.header("content-security-policy") == expected, "{kind} {coding} on {node}");
@@ -60,7 +60,7 @@ fn vary_is_one_line() {
         client.put(url(1, "/a")).content_type("text/plain").body("text ".repeat(1000)).create().await?;
 
         for node in NODES {
-            let get = || client.get(url(node, "/a")).header("accept-encoding", "gzip");
+            let get = || client.get(url(node, "/a")).header("accept-encoding", "gzip, identity;q=0");
             let tag = get().send().await?.header("etag").context("no ETag")?.to_owned();
             for (request, expected) in [
                 (get(), "accept-encoding, origin"),

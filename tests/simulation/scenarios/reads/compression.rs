@@ -13,7 +13,10 @@ fn each_coding_is_a_separate_variant() {
         let create = client.put(url(1, "/a")).header("content-type", "application/json");
         create.body(json.clone()).send().await?.expect(201)?;
         for node in 1..=3 {
-            let get = |coding: &str| client.get(url(node, "/a?offset=-1")).header("accept-encoding", coding);
+            let get = |coding: &str| {
+                let only = format!("{coding}, *;q=0");
+                client.get(url(node, "/a?offset=-1")).header("accept-encoding", &only)
+            };
             let (plain, gzip) = (get("identity").send().await?, get("gzip").send().await?);
             ensure!(plain.body == json && plain.header("content-encoding").is_none());
             ensure!(std::io::read_to_string(flate2::read::GzDecoder::new(&gzip.body[..]))? == json);
@@ -33,7 +36,7 @@ fn each_coding_is_a_separate_variant() {
             }
 
             let mut socket = cluster.socket(node, CLIENT_PORT).await?;
-            socket.send("GET /a HTTP/1.0\r\naccept-encoding: gzip\r\n\r\n").await?;
+            socket.send("GET /a HTTP/1.0\r\naccept-encoding: gzip, identity;q=0\r\n\r\n").await?;
             let head = socket.head().await?;
             ensure!(socket.body(&head).await? == json.as_bytes(), "{head:?}");
         }
@@ -59,7 +62,8 @@ fn binary_small_live_and_head_responses_are_not_compressed() {
             (client.get(url(1, "/text?offset=-1&live=long-poll")), None),
             (client.head(url(1, "/text")), None),
         ] {
-            let response = request.header("accept-encoding", "gzip").send().await?.expect(200)?;
+            let response =
+                request.header("accept-encoding", "gzip, identity;q=0").send().await?.expect(200)?;
             ensure!(response.header("content-encoding") == expected, "{}", response.url);
         }
         Ok(())
@@ -67,38 +71,52 @@ fn binary_small_live_and_head_responses_are_not_compressed() {
 }
 
 #[test]
-fn long_responses_are_not_compressed_on_a_connection_that_has_proved_fast() {
+fn a_near_program_gets_compression_only_if_it_insists() {
+    scenario(async |cluster| {
+        cluster.start_three_with(5, |config| config.client.routing = Routing::Forward).await?;
+        let (client, text) = (cluster.client(), "text ".repeat(1000));
+        client.put(url(1, "/a")).content_type("text/plain").body(text.clone()).create().await?;
+
+        // All simulated machines have private addresses, so an owner must not judge by that of the forwarder.
+        for node in 1..=3 {
+            for (accepted, (name, value), expected) in [
+                ("gzip, deflate", ("sec-fetch-mode", "cors"), None),
+                ("gzip, identity;q=0", ("sec-fetch-mode", "cors"), Some("gzip")),
+                ("gzip, deflate", ("sec-fetch-site", "same-origin"), Some("gzip")),
+                ("gzip, deflate", ("via", "1.1 proxy"), Some("gzip")),
+            ] {
+                let request = client.get(url(node, "/a")).header("accept-encoding", accepted);
+                let read = request.header(name, value).send().await?.expect(200)?;
+                ensure!(read.header("content-encoding") == expected, "{accepted} with {name} on node {node}");
+                ensure!(read.header("vary") == Some("accept-encoding"));
+
+                let received = match expected {
+                    Some(_) => std::io::read_to_string(flate2::read::GzDecoder::new(&read.body[..]))?,
+                    None => std::io::read_to_string(&read.body[..])?,
+                };
+                ensure!(received == text);
+            }
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_near_program_revalidates_the_uncompressed_variant() {
     scenario(async |cluster| {
         cluster.bootstrap(1).await;
-        let client = cluster.client();
-        let part: String = (0..100_000_u32).map(|n| format!("{}\n", n.wrapping_mul(2_654_435_761))).collect();
-        client.put(url(1, "/a")).header("content-type", "text/plain").send().await?.expect(201)?;
-        for _ in 0..12 {
-            let append = client.post(url(1, "/a")).header("content-type", "text/plain");
-            append.body(part.clone()).send().await?.expect(204)?;
-        }
+        let (client, text) = (cluster.client(), "text ".repeat(1000));
+        client.put(url(1, "/a")).content_type("text/plain").body(text.clone()).create().await?;
+        let get = |accepted: &str| client.get(url(1, "/a")).header("accept-encoding", accepted);
 
-        let mut sockets = [cluster.socket(1, CLIENT_PORT).await?, cluster.socket(1, CLIENT_PORT).await?];
-        for (connection, header, expected) in [
-            (0, "", Some("gzip")),
-            (0, "", None),
-            (0, "x-forwarded-for: 192.0.2.1\r\n", Some("gzip")),
-            (1, "", Some("gzip")),
-        ] {
-            let socket = &mut sockets[connection];
-            socket
-                .send(format!("GET /a HTTP/1.1\r\nhost: n1\r\naccept-encoding: gzip\r\n{header}\r\n"))
-                .await?;
-            let head = socket.head().await?;
-            ensure!(head.header("content-encoding") == expected, "connection {connection}: {head:?}");
+        let plain = get("gzip").send().await?.expect(200)?;
+        let plain_tag = plain.header("etag").context("no ETag")?;
+        get("gzip").header("if-none-match", plain_tag).send().await?.expect(304)?;
 
-            let body = socket.body(&head).await?;
-            let text = match expected {
-                Some(_) => std::io::read_to_string(flate2::read::GzDecoder::new(&body[..]))?,
-                None => std::io::read_to_string(&body[..])?,
-            };
-            ensure!(text == part.repeat(12));
-        }
+        let compressed = get("gzip, identity;q=0").send().await?.expect(200)?;
+        let compressed_tag = compressed.header("etag").context("no ETag")?;
+        let replaced = get("gzip").header("if-none-match", compressed_tag).send().await?.expect(200)?;
+        ensure!(replaced.body == text && replaced.header("etag") == Some(plain_tag));
         Ok(())
     });
 }

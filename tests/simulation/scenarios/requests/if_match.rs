@@ -85,7 +85,8 @@ fn the_tag_of_a_read_matches_until_the_stream_grows_or_is_created_again() {
             append("*").await?.expect(404)?;
             client.put(&text).content_type("text/plain").body("a".repeat(2_048)).create().await?;
             append(&earlier.join(", ")).await?.expect(412)?;
-            let read = client.get(&text).header("accept-encoding", coding).send().await?.expect(200)?;
+            let only = format!("{coding}, *;q=0");
+            let read = client.get(&text).header("accept-encoding", &only).send().await?.expect(200)?;
             ensure!(read.header("content-encoding").unwrap_or("identity") == coding);
             let tag = read.header("etag").context("no ETag")?;
             append(tag).await?.expect(204)?;
