@@ -59,7 +59,7 @@ pub(crate) fn check_outcome(result: Result<Outcome, ProposeError>) -> Result<Out
 }
 
 pub(crate) fn rejected(rejection: &Rejection) -> Problem {
-    Problem::new(status(rejection), rejection.to_string())
+    Problem::rejected(status(rejection), rejection)
 }
 
 fn status(rejection: &Rejection) -> StatusCode {

@@ -5,6 +5,7 @@ use axum::response::IntoResponse;
 use bytes::Bytes;
 use headwater_node_admin_api::problem::ProblemDetails;
 use headwater_node_http::rejection;
+use headwater_node_metadata::Rejection;
 use http::{HeaderValue, Method, Response, StatusCode, header};
 
 /// An error response.
@@ -13,12 +14,21 @@ pub struct Problem {
     status: StatusCode,
     detail: String,
     allow: Option<String>,
+    rejection: Option<Box<Rejection>>,
 }
 
 impl Problem {
     /// Creates a problem with the given status and message.
     pub fn new(status: StatusCode, detail: impl Into<String>) -> Problem {
-        Problem { status, detail: detail.into(), allow: None }
+        Problem { status, detail: detail.into(), allow: None, rejection: None }
+    }
+
+    /// Reports that the state machine has rejected a command.
+    pub(crate) fn rejected(status: StatusCode, rejection: &Rejection) -> Problem {
+        Problem {
+            rejection: Some(Box::new(rejection.clone())),
+            ..Problem::new(status, rejection.to_string())
+        }
     }
 
     /// 400 Bad Request.
@@ -58,6 +68,11 @@ impl Problem {
 
     pub(crate) fn detail(&self) -> &str {
         &self.detail
+    }
+
+    /// The state machine's rejection, if that is the cause.
+    pub(crate) fn rejection(&self) -> Option<&Rejection> {
+        self.rejection.as_deref()
     }
 
     /// Builds the HTTP response.

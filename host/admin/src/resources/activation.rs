@@ -130,7 +130,7 @@ async fn prepare(
 
 /// Names what has changed, if that is why a proposal was rejected.
 fn explain(state: &AdminState, change: &PlacementChange, problem: Problem) -> Problem {
-    if problem.detail() != Rejection::StaleDecision.to_string() {
+    if problem.rejection() != Some(&Rejection::StaleDecision) {
         return problem;
     }
     placement_change::check_basis(&state.metadata.view(), &change.basis).err().unwrap_or(problem)

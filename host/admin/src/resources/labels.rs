@@ -161,7 +161,7 @@ async fn change_unless_stranding(
         headwater_node_env::fail_point!("labels.judged");
         let basis = Some(before.label_basis(prefix));
         match propose(state, state.controller.label_command(&before, change.clone(), basis).await).await {
-            Err(problem) if problem.detail() == Rejection::StaleDecision.to_string() => {
+            Err(problem) if problem.rejection() == Some(&Rejection::StaleDecision) => {
                 before = state.metadata.view();
             }
             result => return result.map(|_| impact),
