@@ -1,5 +1,6 @@
 //! `/admin/streams/{stream}/retention`, `/admin/streams/{stream}/ttl` and `/admin/streams/{stream}/trim`.
 
+use crate::values::seconds;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -24,6 +25,18 @@ pub struct RetentionRequest {
     /// Maximum size in bytes. At least 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
+}
+
+impl RetentionRequest {
+    /// The maximum age in seconds and the maximum size. Fails if either is invalid.
+    pub fn limits(&self) -> Result<(Option<u64>, Option<u64>), String> {
+        let age = self.age.as_deref().map(seconds).transpose()?;
+        if [age, self.bytes].contains(&Some(0)) {
+            let cause = "a retention limit must be at least 1s or 1 byte, because 0 would keep nothing";
+            return Err(format!("{cause}. For no limit, omit it, as `headwater retain NAME --forever` does"));
+        }
+        Ok((age, self.bytes))
+    }
 }
 
 /// Replaces a stream's TTL or expiry time.

@@ -29,15 +29,9 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) async fn set(
     LocalNode(state): LocalNode,
     StreamName(name): StreamName,
-    Json(RetentionRequest { age, bytes }): Json<RetentionRequest>,
+    Json(request): Json<RetentionRequest>,
 ) -> Result<Json<Stream>, Problem> {
-    let age = age.as_deref().map(seconds).transpose().map_err(Problem::bad)?;
-    if [age, bytes].contains(&Some(0)) {
-        return Err(Problem::bad(
-            "a retention limit must be at least 1s or 1 byte, because 0 would keep nothing. For no limit, omit \
-             it, as `headwater retain NAME --forever` does",
-        ));
-    }
+    let (age, bytes) = request.limits().map_err(Problem::bad)?;
     let stream = streams::find(&*latest_view(&state).await, &name)?.id;
     let retention = Retention { age, bytes };
     propose(&state, Command::SetRetention { stream, retention }).await?;

@@ -2,6 +2,7 @@
 
 use crate::client::{AdminClient, decode};
 use crate::paths;
+use anyhow::Context;
 use headwater_node_admin_api::retention::{RetentionRequest, TrimRequest, TtlRequest};
 use headwater_node_admin_api::streams::Stream;
 use headwater_node_admin_api::transfers::{StreamQuery, TransferRequest};
@@ -50,22 +51,20 @@ pub(crate) async fn retain(
 ) -> anyhow::Result<Value> {
     let Some(ttl) = ttl else { return set_limits(client, name, limits, clear_others).await };
 
-    // The limits go first, because only the server checks them, and a bad one should change nothing.
-    let has_limits = clear_others || limits != RetentionRequest::default();
-    if has_limits {
-        set_limits(client, name, limits, clear_others).await?;
-    }
+    // A refused command should change nothing. Limits can be checked here, but only the cluster knows whether its
+    // version can change a TTL.
+    limits.limits().map_err(anyhow::Error::msg)?;
+    let changed = client.submit(&format!("{}/ttl", paths::admin_stream(name)), &ttl).await?;
+    note!(
+        "warning: an application that repeats its create with another Stream-TTL or with Stream-Expires-At now gets \
+         409. Have it omit the header"
+    );
 
-    let changed = client.submit(&format!("{}/ttl", paths::admin_stream(name)), &ttl).await;
-    if changed.is_ok() {
-        note!(
-            "warning: an application that repeats its create with another Stream-TTL or with Stream-Expires-At \
-             now gets 409. Have it omit the header"
-        );
-    } else if has_limits {
-        note!("set the retention limits, but the request for the TTL failed");
+    if !clear_others && limits == RetentionRequest::default() {
+        return Ok(changed);
     }
-    changed
+    let changed = set_limits(client, name, limits, clear_others).await;
+    changed.context("set the TTL, but the request for the retention limits failed, so repeat the command")
 }
 
 /// Unset limits keep their value unless `clear_others` is true.

@@ -129,3 +129,20 @@ fn the_ttl_and_the_retention_limits_change_separately_and_outlast_a_restore() {
         expect_ttl(cluster, "/s", Some("10800")).await
     });
 }
+
+#[test]
+fn a_refused_command_changes_neither_the_ttl_nor_the_limits() {
+    scenario(async |cluster| {
+        cluster.fail_point(1, "raft.bootstrap.v21", "error");
+        cluster.bootstrap(1).await;
+        create(cluster, "/s", &[]).await?;
+
+        expect_on(cluster, 1, "retain /s --ttl 1h --bytes 1000", 1, &["upgrade finalize"]).await?;
+        cluster.command(1, &["upgrade", "finalize"]).await?;
+        expect_on(cluster, 1, "retain /s --ttl 1h --bytes 0", 1, &["at least"]).await?;
+
+        let stream = cluster.api(1).get("/admin/streams/s").await?.expect(200)?.json()?;
+        ensure!(stream["retention"] == json!({ "age": null, "bytes": null }), "{stream}");
+        expect_ttl(cluster, "/s", None).await
+    });
+}
