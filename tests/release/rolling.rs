@@ -106,6 +106,8 @@ impl Rollout {
         let last = self.leader().await?;
         ensure!(last.command(&["cluster"]).await?.contains("voters    1,2,3"));
         assert_eq!(upgrade_status(last).await?["latest_version"], self.version);
+        expect_too_old(last).await?;
+
         for node in self.cluster.nodes().iter().filter(|node| node.id() != last.id()) {
             self.stop(node).await?;
             compact_log(self.leader().await?).await?;
@@ -350,4 +352,20 @@ fn readers_stay_connected_while_the_other_nodes_are_upgraded() {
         ensure!(cluster.node(1).admin().metric("headwater_fanout_pushes_total").await? > 0.0);
         Ok(())
     });
+}
+
+/// A node of release 0.2.0 ignores none of the newer commands, and each of them says why it failed.
+async fn expect_too_old(node: &Node) -> Result<()> {
+    for line in [
+        "label /t/ plan=pro",
+        "hold /t/",
+        "retain /t/s --ttl 1h --bytes 1",
+        "quota set /t/ --request-rate 1",
+        "quota set /t/ --streams 1 --byte-rate 1MiB",
+        "token create --prefix /t/ --allow read,manage",
+        "token create --prefix / --allow admin",
+    ] {
+        expect_failure(node, &Vec::from_iter(line.split(' ')), "the node is too old").await?;
+    }
+    Ok(())
 }

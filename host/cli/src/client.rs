@@ -105,9 +105,32 @@ impl Response {
             _ => "",
         };
         match problem.detail.or(problem.title) {
+            Some(message) if is_from_older_node(&message) => bail!(
+                "the node is too old for this command ({}): upgrade the nodes to release {}, or pass an upgraded one \
+                 as --admin",
+                sanitize(&message),
+                env!("CARGO_PKG_VERSION")
+            ),
             Some(message) => bail!("{}{remedy}", sanitize(&message)),
             None => bail!("the admin API returned {}{remedy}", self.status),
         }
+    }
+}
+
+/// Whether a node's error says that it does not know a route, field or permission. Commands send only those that
+/// their own release knows. Release 0.2.0 has no code for this, but its messages can no longer change.
+fn is_from_older_node(message: &str) -> bool {
+    const UNKNOWN: [&str; 3] = [
+        // An unknown action passes for the end of the stream's name.
+        "method POST is not allowed for /admin/streams/",
+        "invalid JSON request body: unknown field ",
+        "unknown permission ",
+    ];
+
+    match message.strip_prefix("unknown admin API path /admin") {
+        // A second `/admin/` follows a wrong base URL, such as `NODE/admin/typo`.
+        Some(path) => !path.contains("/admin/"),
+        None => UNKNOWN.iter().any(|start| message.starts_with(start)),
     }
 }
 
@@ -439,6 +462,27 @@ mod tests {
         let (_, request) =
             tokio::join!(async { client.get(&path).await.unwrap() }, server.respond("200 OK", ""));
         assert!(request.starts_with("GET /admin/streams/../nodes/1 HTTP/1.1\r\n"), "{request}");
+    }
+
+    #[test]
+    fn what_an_older_node_does_not_know_calls_for_an_upgrade() {
+        // As release 0.2.0 words them.
+        for (status, detail, is_too_old) in [
+            (404, "unknown admin API path /admin/holds", true),
+            (405, "method POST is not allowed for /admin/streams/admin/s/ttl: use GET", true),
+            (400, "invalid JSON request body: unknown field `byte_rate`, expected one of `prefix`", true),
+            (400, "unknown permission \"manage\": expected one of create, append", true),
+            (404, "unknown admin API path /admin/typo/admin/holds", false),
+            (405, "method PUT is not allowed for /admin/policies/activate: use POST", false),
+            (422, "invalid configuration: unknown field `requir`", false),
+        ] {
+            let status = StatusCode::from_u16(status).unwrap();
+            let response = Response { status, body: serde_json::json!({ "detail": detail }) };
+            let message = response.into_result().unwrap_err().to_string();
+
+            assert!(message.contains(detail), "{message}");
+            assert_eq!(message.starts_with("the node is too old"), is_too_old, "{message}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -6,7 +6,7 @@ pub(crate) mod survival;
 use crate::client::{AdminClient, decode};
 use crate::output::format::sanitize;
 use crate::paths;
-use anyhow::{Result, bail};
+use anyhow::Result;
 use headwater_node_admin_api::policies::{ActivateRequest, PolicyList};
 use headwater_node_admin_api::rehearsal::{FIRST_STEP, RegressionKind, Rehearsal, RehearsalRequest};
 use headwater_node_env::Env;
@@ -37,11 +37,6 @@ async fn run(
         let mut response = match result {
             Err(error) if status == StatusCode::CONFLICT || status.is_server_error() => {
                 return Ok(Attempt::Failed(error.context("cannot rehearse")));
-            }
-            Err(error) if !request.nodes.is_empty() && error.to_string().contains("unknown field") => {
-                bail!(
-                    "this node's release cannot rehearse changes of nodes: pass an upgraded one as --admin"
-                );
             }
             result => result?,
         };

@@ -4,11 +4,10 @@ use crate::client::{AdminClient, decode};
 use crate::output::format::sanitize;
 use crate::output::{out, print_json, print_table};
 use crate::paths;
-use anyhow::{Context, Result};
+use anyhow::Result;
 use headwater_node_admin_api::labels::{
     LabelImpact, LabelQuery, LabelReport, LabelRequest, LabelResult, MAX_LIMIT, PrefixLabels,
 };
-use http::StatusCode;
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -52,12 +51,7 @@ pub(crate) async fn add_remaining_pages(client: &AdminClient, report: &mut Label
 }
 
 pub(crate) async fn change(client: &AdminClient, request: &LabelRequest, as_json: bool) -> Result<()> {
-    let (status, body) = client.try_submit(PATH, request).await?;
-    if status == StatusCode::NOT_FOUND {
-        return body.map(drop).context("labels of prefixes need nodes of release 0.3.0 or later");
-    }
-
-    let body = body?;
+    let body = client.submit(PATH, request).await?;
     let result: LabelResult = decode(&body)?;
     if as_json {
         print_json(&body);
