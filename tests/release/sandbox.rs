@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use flate2::read::GzDecoder;
 use headwater_harness::postgres::{PASSWORD, Postgres};
 use headwater_harness::{Client, eventually};
-use headwater_node_env::{BoxFuture, Clock, Connection, Env, Listener, Net};
+use headwater_node_env::{BoxFuture, Clock, Connection, Env, Listener, Net, faults};
 use headwater_node_metadata::NodeId;
 use headwater_node_server::config::LogFormat;
 use headwater_node_server::{Components, Node, Settings};
@@ -39,6 +39,10 @@ impl Sandbox {
     /// A directory with the released components and their scenarios.
     pub fn new(release: Release) -> Result<Sandbox> {
         headwater_node_cli::logging::init(LogFormat::Text);
+        // The releases left streams on forbidden nodes, and transcripts inspect them there. A move would race with
+        // those steps.
+        ensure!(faults::set("evacuation.plan", "error"), "invalid fail point action");
+
         let root = tempfile::tempdir()?;
         for file in fs::read_dir(release.policies())? {
             let file = file?;

@@ -23,6 +23,10 @@ pub(crate) async fn run(controller: Arc<Controller>) {
             continue;
         }
 
+        if view.is_evacuating() {
+            headwater_node_env::fail_point!("evacuation.plan", { continue });
+        }
+
         if let Some(scope) = rebalancer.due(&view, controller.env.clock.monotonic()) {
             plan(&controller, &view, scope, &mut rebalancer).await;
             follow(&controller, &mut rebalancer, &mut transfers).await;
