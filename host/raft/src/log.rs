@@ -11,6 +11,10 @@ use tokio::sync::watch;
 pub trait Log: Send + Sync + 'static {
     /// The local view.
     fn view(&self) -> Arc<View>;
+    /// The index of the local view, or briefly of the next one. Tells cheaply that an earlier view is still current.
+    fn newest_index(&self) -> u64 {
+        self.view().index()
+    }
     /// The last entry in the local view, if it is known.
     fn reached(&self) -> Option<LogPoint>;
     /// Notifies when a view is published.
@@ -46,6 +50,10 @@ pub trait Log: Send + Sync + 'static {
 impl Log for Metadata {
     fn view(&self) -> Arc<View> {
         Metadata::view(self)
+    }
+
+    fn newest_index(&self) -> u64 {
+        self.core.published.newest_index()
     }
 
     fn reached(&self) -> Option<LogPoint> {

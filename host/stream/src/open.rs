@@ -560,8 +560,14 @@ impl OpenStream {
         self.expiry.lock().policy
     }
 
-    /// Adopts a changed TTL with the time of its change, and returns the policy. Every request calls this, so it
-    /// looks the stream up only once in each view.
+    /// Whether the stream is known to have no expiry in the view with this index.
+    pub(crate) fn has_no_expiry_at(&self, index: u64) -> bool {
+        let known = self.expiry.lock();
+        known.index == index && known.policy == Expiry::Never
+    }
+
+    /// Adopts a changed TTL with the time of its change, and returns the policy. Looks the stream up only once in
+    /// each view.
     pub(crate) fn refresh_expiry(&self, view: &View) -> Expiry {
         let mut known = self.expiry.lock();
         if known.index < view.index()

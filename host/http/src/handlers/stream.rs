@@ -481,10 +481,11 @@ impl Handler<'_> {
 
     /// The stream's current offset lineage.
     fn lineage(&self, target: &Target) -> Lineage {
-        let view = self.shared.log.view();
-        if view.index() == target.index {
+        if self.shared.log.newest_index() == target.index {
             return target.lineage.clone();
         }
+
+        let view = self.shared.log.view();
         view.stream(target.id).map_or_else(|| target.lineage.clone(), |stream| Lineage::of(&view, stream))
     }
 

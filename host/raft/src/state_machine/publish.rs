@@ -17,6 +17,8 @@ use crate::types::{LogId, point};
 /// The published view. Readers load it once per request.
 pub(crate) struct Published {
     view: ArcSwap<View>,
+    /// The index of `view`, or of the one that is about to replace it.
+    newest_index: AtomicU64,
     /// The last entry that was applied.
     last: Mutex<Option<LogId>>,
     applied: watch::Sender<u64>,
@@ -42,6 +44,7 @@ impl Published {
             recent,
             creations,
             view: ArcSwap::from_pointee(state.view()),
+            newest_index: AtomicU64::new(state.index()),
             last: Mutex::new(last),
             applied: watch::Sender::new(last.map_or(0, |id| id.index)),
             policies: Notify::new(),
@@ -54,6 +57,10 @@ impl Published {
     /// The newest view.
     pub(crate) fn view(&self) -> Arc<View> {
         self.view.load_full()
+    }
+
+    pub(crate) fn newest_index(&self) -> u64 {
+        self.newest_index.load(Ordering::Acquire)
     }
 
     /// Called before a policy change is published. The snapshot already requested covers the old policy's
@@ -109,6 +116,8 @@ impl Published {
         );
 
         let applied = last.map_or(0, |id| id.index).max(state.index());
+        // First, so that it is never behind a view that somebody has seen.
+        self.newest_index.store(state.index(), Ordering::Release);
         self.view.store(Arc::new(state.view()));
         self.applied.send_replace(applied);
         if policies_changed {

@@ -206,7 +206,8 @@ impl Inner {
 
     /// Whether an open stream has expired.
     pub(crate) fn is_expired(&self, stream: &OpenStream) -> bool {
-        self.expire_command(stream).is_some()
+        // Every request asks, and most need no view for the answer.
+        !stream.has_no_expiry_at(self.log.newest_index()) && self.expire_command(stream).is_some()
     }
 
     /// The command that deletes an open stream, if it has expired by the local view. A held stream does not expire.
