@@ -49,7 +49,7 @@ impl Payer {
 
     /// Counts bytes of the request's body, whatever becomes of the request.
     pub(crate) fn charge_upload(&self, clock: &dyn Clock, bytes: usize) {
-        if self.is_forwarded {
+        if self.is_forwarded || !self.has_limiter() {
             return;
         }
 
@@ -93,13 +93,16 @@ impl Payer {
 
     /// Leaves the counting of the response to the result. `None` if that is done already, or no rate could apply.
     pub(crate) fn take_for_response(&mut self) -> Option<Payer> {
-        let has_limiter = self.limiters().next().is_some();
-        if !has_limiter || self.has_paced_response {
+        if !self.has_limiter() || self.has_paced_response {
             return None;
         }
 
         self.has_paced_response = true;
         Some(self.clone())
+    }
+
+    fn has_limiter(&self) -> bool {
+        self.token.is_some() || !self.accounts.is_empty()
     }
 
     fn limiters(&self) -> impl Iterator<Item = &Limiter> {

@@ -11,6 +11,7 @@ use crate::request::Sender;
 use headwater_node_auth::{Grant, Permission};
 use headwater_node_env::Clock;
 use headwater_node_policy::RequestSource;
+use headwater_node_stream::Streams;
 use headwater_node_stream::quota::{Accounts, Named};
 use http::{Response, StatusCode};
 
@@ -28,6 +29,7 @@ pub(crate) enum Rates {
 /// bill a tenant. Only the client's node counts the request, and only once, however often it is routed.
 pub(crate) fn admit(
     input: PolicyInput<'_>,
+    streams: Option<&Streams>,
     exchange: &mut Exchange,
     named: Named,
     rates: Rates,
@@ -36,8 +38,12 @@ pub(crate) fn admit(
         return Ok(());
     }
 
-    let accounts = accounts(input, named);
-    if rates == Rates::Apply && !accounts.is_empty() {
+    let accounts = accounts(input, streams, named);
+    if accounts.is_empty() {
+        return Ok(());
+    }
+
+    if rates == Rates::Apply {
         count_against_rates(&accounts, &*input.shared.env.clock)?;
     }
     exchange.payer.accounts = accounts;
@@ -56,10 +62,10 @@ pub(crate) fn withdraw(exchange: &mut Exchange, rates: Rates) {
     }
 }
 
-/// The counters of the quotas that cover `input.path`.
-pub(crate) fn accounts(input: PolicyInput<'_>, named: Named) -> Accounts {
+/// The counters of the quotas that cover `input.path`. `streams` are those of the node's session.
+pub(crate) fn accounts(input: PolicyInput<'_>, streams: Option<&Streams>, named: Named) -> Accounts {
     let shared = input.shared;
-    match shared.streams.load().as_ref() {
+    match streams {
         Some(streams) => streams.accounts(input.path, named),
         // A node without a session still forwards requests.
         None => shared.ledger.named_accounts(&shared.log.view(), input.path, named),

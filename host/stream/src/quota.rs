@@ -232,8 +232,11 @@ impl Ledger {
     }
 
     /// Makes the quotas of `view` apply to the next request, and returns whether it has any.
+    #[inline]
     pub fn follow_quotas(&self, view: &View) -> bool {
-        self.observe(view);
+        if view.index() > self.observed.load(Acquire) {
+            self.observe(view);
+        }
         view.has_quotas()
     }
 

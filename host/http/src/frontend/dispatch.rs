@@ -20,6 +20,7 @@ use headwater_node_metadata::canonical_name;
 use headwater_node_policy::Operation;
 use headwater_node_protocol::{headers, name};
 use http::{HeaderValue, Method, Response, request};
+use std::sync::atomic::Ordering::Relaxed;
 
 impl Frontend {
     /// Handles preflights and reserved paths, and routes stream requests.
@@ -41,7 +42,7 @@ impl Frontend {
             return Ok(response::preflight(&head.headers));
         }
         // A node with streams has passed this check, which spares its requests the view.
-        if self.shared.streams.load().is_none() && self.shared.log.view().awaits_raise() {
+        if !self.has_streams.load(Relaxed) && self.shared.log.view().awaits_raise() {
             let why =
                 "this node serves only once the cluster is raised to version 22; see `headwater doctor`";
             return Err(Problem::unavailable(why, RETRY_AFTER));

@@ -32,7 +32,7 @@ use headwater_node_stream::{Log, Streams};
 use headwater_node_subscriptions::Subscriptions;
 use headwater_node_traces::Tracer;
 use std::ops::Deref;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
@@ -77,6 +77,8 @@ pub struct Parts {
     /// Requests in flight that other nodes forwarded.
     forwarded: TaskTracker,
     audiences: Arc<Audiences>,
+    /// Whether the node has a session. Cheaper to read than its streams.
+    has_streams: AtomicBool,
     /// Empty until the node is complete.
     pub(crate) probe_check: OnceLock<ProbeCheck>,
     pub(crate) process: ProcessRoutes,
@@ -144,6 +146,7 @@ impl Dependencies {
             tracer,
             forwarded: TaskTracker::new(),
             audiences: Arc::default(),
+            has_streams: AtomicBool::new(false),
             probe_check: OnceLock::new(),
             process,
             last_id,
@@ -170,6 +173,7 @@ impl Frontend {
 
     /// Serves the streams of this session from now on; `None` when it has ended.
     pub fn set_streams(&self, streams: Option<Streams>) {
+        self.has_streams.store(streams.is_some(), Relaxed);
         self.shared.streams.store(streams.map(Arc::new));
     }
 

@@ -82,7 +82,8 @@ pub(crate) async fn handle(
     let named =
         shared.log.view().stream_by_name(name).map_or(Named::Other, |stream| Named::Stream(stream.id));
     let rates = if action == Action::Renew { Rates::Exempt } else { Rates::Apply };
-    quota::admit(PolicyInput { path: &canonical, ..input }, exchange, named, rates)?;
+    let to_stream = PolicyInput { path: &canonical, ..input };
+    quota::admit(to_stream, shared.streams.load().as_deref(), exchange, named, rates)?;
 
     let mut resends = Resends::new(true);
     loop {

@@ -80,7 +80,8 @@ pub(crate) async fn list(
 
     // A part of a segment may match the names of several tenants.
     let directory = prefix.rsplit_once('/').map_or("", |(directory, _)| directory);
-    quota::admit(PolicyInput { path: directory, ..input }, exchange, Named::Other, Rates::Apply)?;
+    let to_directory = PolicyInput { path: directory, ..input };
+    quota::admit(to_directory, shared.streams.load().as_deref(), exchange, Named::Other, Rates::Apply)?;
     shared.read_barrier(deadline).await?;
 
     let response = loop {

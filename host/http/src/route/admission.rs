@@ -6,11 +6,16 @@ use crate::quota::{self, Rates};
 use crate::request::Sender;
 use headwater_node_metadata::StreamId;
 use headwater_node_policy::Operation;
+use headwater_node_stream::Streams;
 use headwater_node_stream::quota::Named;
 
 impl Router<'_> {
     /// `stream` is the one that has the request's name.
-    pub(super) fn admit(&mut self, stream: Option<StreamId>) -> Result<(), Problem> {
+    pub(super) fn admit(
+        &mut self,
+        streams: Option<&Streams>,
+        stream: Option<StreamId>,
+    ) -> Result<(), Problem> {
         if !self.has_quotas {
             return Ok(());
         }
@@ -24,11 +29,11 @@ impl Router<'_> {
         // The client's node cannot see what is scanned or compressed here.
         let may_hide_bytes = self.request.operation == Operation::Read || self.request.history.is_some();
         if self.input.sender == Sender::Peer && may_hide_bytes {
-            self.exchange.payer.accounts = quota::accounts(self.input, named);
+            self.exchange.payer.accounts = quota::accounts(self.input, streams, named);
         }
 
         let rates = self.rates();
-        quota::admit(self.input, self.exchange, named, rates)
+        quota::admit(self.input, streams, self.exchange, named, rates)
     }
 
     /// Takes the admission back, because the request will be admitted again, here or after a redirect.

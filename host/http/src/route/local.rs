@@ -21,7 +21,7 @@ impl Router<'_> {
         let Some(streams) = self.shared.streams.load_full() else {
             return Err(Problem::no_owner("this node is not serving: it has no session").into());
         };
-        self.admit(known.map(|target| target.id))?;
+        self.admit(Some(&*streams), known.map(|target| target.id))?;
 
         if let Some(turn) =
             self.exchange.turn.as_deref().filter(|turn| !turn.can_follow_in(streams.session()))

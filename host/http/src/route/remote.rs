@@ -55,7 +55,10 @@ impl Router<'_> {
         let target = spelling::redirect_target(&view, &self.head.uri);
         let Some((address, target)) = address.zip(target).filter(|_| is_safe) else {
             self.input.record(self.request.operation, &route, &Action::Route(Decision::Forward(owner)));
-            self.admit(stream)?;
+            if self.has_quotas {
+                self.admit(self.shared.streams.load().as_deref(), stream)?;
+            }
+
             let is_live = self.request.operation == Operation::Tail;
             if is_live {
                 self.admit_reader()?;
