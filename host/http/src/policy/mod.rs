@@ -34,6 +34,10 @@ impl RequestSource for PolicyInput<'_> {
         host(self.head)
     }
 
+    fn has_host(&self, host: &str) -> bool {
+        has_host(self.head, host)
+    }
+
     fn client(&self) -> Option<IpAddr> {
         match self.sender {
             Sender::Client => client_address::resolve(
@@ -83,6 +87,10 @@ impl RequestSource for InView<'_> {
     fn labels(&self) -> StreamLabels {
         self.view.stream_labels(self.request.path)
     }
+
+    fn visit_label_sets(&self, visit: &mut dyn FnMut(&StreamLabels)) {
+        self.view.label_sets(self.request.path).for_each(visit);
+    }
 }
 
 /// Cuts a header value at a URL signature, which `Referer` or a proxy's copy of the URL may contain.
@@ -94,6 +102,19 @@ fn host(head: &request::Parts) -> Cow<'_, str> {
     let authority = head.uri.authority().map(|authority| authority.as_str());
     let authority = authority.or_else(|| head.headers.get(header::HOST)?.to_str().ok()).unwrap_or_default();
     normalize_host(authority)
+}
+
+/// Compares the host with a normalized one. Every request is compared, so the usual spellings are not normalized.
+fn has_host(head: &request::Parts, normalized: &str) -> bool {
+    let authority = head.uri.authority().map(|authority| authority.as_str().as_bytes());
+    let authority = authority.or_else(|| Some(head.headers.get(header::HOST)?.as_bytes()));
+
+    let is_usual = match authority.and_then(|authority| authority.strip_prefix(normalized.as_bytes())) {
+        Some([]) => !normalized.contains(':'),
+        Some([b':', port @ ..]) => port.iter().all(u8::is_ascii_digit),
+        _ => false,
+    };
+    is_usual || host(head) == normalized
 }
 
 #[cfg(test)]
@@ -116,6 +137,22 @@ mod tests {
             (Request::get("http://user:secret@a.example/a").header("host", "b.example"), "a.example"),
         ] {
             assert_eq!(host(&request.body(()).unwrap().into_parts().0), expected);
+        }
+    }
+
+    #[test]
+    fn comparing_a_host_agrees_with_normalizing_it() {
+        let authorities = [
+            "", ":80", "a", "a:", "a:80", "A.:80", "a.b", "ab:80", "a:1", "a:1:2", "a:1@b", "b", "[::1]",
+            "[::1]:80",
+        ];
+        let heads = authorities
+            .map(|authority| Request::get("/a").header("host", authority).body(()).unwrap().into_parts().0);
+
+        for head in &heads {
+            for other in heads.iter().map(host) {
+                assert_eq!(has_host(head, &other), host(head) == other, "{head:?} and {other}");
+            }
         }
     }
 }

@@ -91,10 +91,15 @@ pub(crate) fn prefixes_of(name: &str) -> impl Iterator<Item = &str> {
 impl State {
     /// The labels of a canonical name or a prefix. Allocates only if several prefixes with labels cover it.
     pub fn stream_labels(&self, name: &str) -> StreamLabels {
-        let mut covering = self.labels.covering(name).map(|labelled| &labelled.labels);
+        let mut covering = self.label_sets(name);
         let Some(first) = covering.next() else { return StreamLabels::default() };
         let Some(second) = covering.next() else { return first.clone() };
         [first, second].into_iter().chain(covering).flat_map(StreamLabels::iter).collect()
+    }
+
+    /// The sets that [`State::stream_labels`] merges, from the shortest prefix to the longest.
+    pub fn label_sets(&self, name: &str) -> impl Iterator<Item = &StreamLabels> {
+        self.labels.covering(name).map(|labelled| &labelled.labels)
     }
 
     /// The labels of a stored stream, whose name may predate the canonical form.

@@ -3,7 +3,7 @@
 //! Entering a component and copying strings into it costs more than most decisions, and clients send many
 //! requests to the same stream. The cache never blocks: a contended slot is a miss.
 
-use super::{Action, Ownership, RouteRequest};
+use super::{Action, Ownership, RequestSource, RouteRequest};
 use parking_lot::RwLock;
 use std::net::IpAddr;
 
@@ -51,15 +51,20 @@ impl Key {
             for name in headers {
                 self.field(request.header(name).as_deref().map(str::as_bytes))?;
             }
-            // The values are in the key, so a change of labels needs no flush.
             if !label_keys.is_empty() {
-                let labels = request.labels();
-                for key in label_keys {
-                    self.field(labels.get(key).map(str::as_bytes))?;
-                }
+                self.labels(request, label_keys)?;
             }
         }
         Some(&self.bytes[..self.len])
+    }
+
+    /// The values are in the key, so a change of labels needs no flush. Merging the sets would allocate.
+    fn labels(&mut self, request: &dyn RequestSource, keys: &[String]) -> Option<()> {
+        let mut fits = true;
+        request.visit_label_sets(&mut |labels| {
+            fits &= keys.iter().all(|key| self.field(labels.get(key).map(str::as_bytes)).is_some());
+        });
+        fits.then_some(())
     }
 
     fn field(&mut self, value: Option<&[u8]>) -> Option<()> {
@@ -175,6 +180,9 @@ mod tests {
 
         let long = RequestData { path: "x".repeat(MAX_KEY), ..RequestData::default() };
         assert_eq!(key(RouteRequest { request: Some(&long), ..INPUT }), None);
+
+        let labels = [("b", "x".repeat(MAX_KEY))].into_iter().collect();
+        assert_eq!(key_of(&RequestData { labels, ..RequestData::default() }), None);
     }
 
     #[test]

@@ -51,6 +51,10 @@ pub trait RequestSource {
     fn path(&self) -> &str;
     /// The requested host without its port, or an empty string.
     fn host(&self) -> Cow<'_, str>;
+    /// Whether [`RequestSource::host`] equals that of another request.
+    fn has_host(&self, host: &str) -> bool {
+        self.host() == host
+    }
     /// The client's address, if it is known.
     fn client(&self) -> Option<IpAddr>;
     /// The value of a header. The name is in lower case.
@@ -58,6 +62,10 @@ pub trait RequestSource {
     /// The labels of the stream. They must not change between calls.
     fn labels(&self) -> StreamLabels {
         StreamLabels::default()
+    }
+    /// Visits the sets from which [`RequestSource::labels`] is merged. The last one that has a key gives its value.
+    fn visit_label_sets(&self, visit: &mut dyn FnMut(&StreamLabels)) {
+        visit(&self.labels());
     }
 }
 
@@ -83,6 +91,10 @@ impl RequestSource for Masked<'_> {
 
     fn labels(&self) -> StreamLabels {
         self.0.labels()
+    }
+
+    fn visit_label_sets(&self, visit: &mut dyn FnMut(&StreamLabels)) {
+        self.0.visit_label_sets(visit);
     }
 }
 

@@ -175,7 +175,7 @@ impl SampledRequest {
 
     /// `is_known` tells whether `other` would have a header if its client had sent it.
     pub(super) fn compare(&self, other: &dyn RequestSource, is_known: impl Fn(&String) -> bool) -> Likeness {
-        let mut likeness = if other.host() == self.host() { Likeness::Equal } else { Likeness::OtherValues };
+        let mut likeness = if other.has_host(self.host()) { Likeness::Equal } else { Likeness::OtherValues };
         for name in self.known_headers.iter().filter(|name| is_known(name)) {
             let mine = self.header(name);
             let theirs = other.header(name);
