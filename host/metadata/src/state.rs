@@ -287,7 +287,7 @@ impl State {
         sums.add(self.dropping.sums());
         sums.add(self.approvals.sums());
         sums.add(self.forced.sums());
-        sums.add(self.labels.table.sums());
+        sums.add(self.labels.sums());
         sums.add(self.relabelled.sums());
         sums.add(self.history.events.sums());
         sums.add(self.groups.members.sums());

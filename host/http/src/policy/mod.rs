@@ -89,7 +89,7 @@ impl RequestSource for InView<'_> {
     }
 
     fn visit_label_sets(&self, visit: &mut dyn FnMut(&StreamLabels)) {
-        self.view.label_sets(self.request.path).for_each(visit);
+        self.view.label_sets(self.request.path).for_each(|labels| visit(&labels));
     }
 }
 

@@ -19,7 +19,7 @@ impl Apply<'_> {
             return Err(Rejection::StaleDecision);
         }
 
-        self.state.put_labels(self.index, &change.prefix, labels);
+        self.state.put_labels(self.index, &change.prefix, &labels);
 
         let may_forbid = self.state.is_enforced() && ignored_by != Some(self.state.active.index);
         if may_forbid && self.state.has_streams_below(&change.prefix) {

@@ -1,6 +1,7 @@
 //! A change of a prefix's labels, and its limits. Apply checks them, so other limits need a new cluster version.
 
-use super::{Labelled, StreamLabels, depth, size};
+use super::tree::Entry;
+use super::{StreamLabels, depth, size};
 use crate::apply::MAX_NAME;
 use crate::canonical::canonical_name;
 use crate::command::Rejection;
@@ -101,7 +102,7 @@ impl State {
     pub fn with_labels(&self, change: &LabelChange) -> Result<View, Rejection> {
         let mut state = self.clone();
         if let Some(labels) = self.changed_labels(change)? {
-            state.put_labels(self.index, &change.prefix, labels);
+            state.put_labels(self.index, &change.prefix, &labels);
         }
         Ok(state.view())
     }
@@ -123,8 +124,8 @@ impl State {
         Ok(Some(labels))
     }
 
-    pub(crate) fn put_labels(&mut self, index: u64, prefix: &str, labels: StreamLabels) {
-        self.labels.put(prefix.into(), Labelled { labels, changed: index });
+    pub(crate) fn put_labels(&mut self, index: u64, prefix: &str, labels: &StreamLabels) {
+        self.labels.put(Entry { prefix, labels: labels.as_str(), changed: index });
     }
 
     fn check_room(&self, prefix: &str, old: &StreamLabels, new: &StreamLabels) -> Result<(), String> {
@@ -134,7 +135,7 @@ impl State {
         if old.is_empty() && self.labelled_prefix_count() >= MAX_LABELLED_PREFIXES {
             return Err(format!("{MAX_LABELLED_PREFIXES} prefixes have labels: remove those of some"));
         }
-        if self.labels.bytes - size(prefix, old) + size(prefix, new) > MAX_LABEL_BYTES {
+        if self.labels.bytes - size(prefix, old.as_str()) + size(prefix, new.as_str()) > MAX_LABEL_BYTES {
             return Err(format!(
                 "all labels would take more than {} MiB: remove some",
                 MAX_LABEL_BYTES >> 20

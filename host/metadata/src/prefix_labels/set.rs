@@ -1,28 +1,59 @@
 //! A set of labels.
 
 use crate::digest::sha256;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Follows each key and each value. Neither may contain it.
 const TERMINATOR: char = '\0';
 
-/// The labels of a stream or a prefix. They are one shared string, so they are small, and cheap to clone and compare.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct StreamLabels(Arc<str>);
+/// The labels of a stream or a prefix. They are a part of a shared string, so they are cheap to clone and compare.
+#[derive(Clone, Default)]
+pub struct StreamLabels {
+    text: Arc<str>,
+    range: Range<u32>,
+}
+
+/// The keys and values in the text of a [`StreamLabels`].
+pub(super) fn keys_and_values(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    let mut parts = text.split_terminator(TERMINATOR);
+    std::iter::from_fn(move || Some((parts.next()?, parts.next()?)))
+}
+
+/// Cuts the text of a [`StreamLabels`] after each label.
+pub(super) fn split_labels(mut text: &str) -> impl Iterator<Item = &str> {
+    std::iter::from_fn(move || {
+        let (end, _) = text.match_indices(TERMINATOR).nth(1)?;
+        let (label, rest) = text.split_at(end + 1);
+        text = rest;
+        Some(label)
+    })
+}
 
 impl StreamLabels {
+    /// The labels whose text is at `range`.
+    pub(super) fn within(text: Arc<str>, range: Range<u32>) -> StreamLabels {
+        StreamLabels { text, range }
+    }
+
+    fn from_text(text: String) -> StreamLabels {
+        let range = 0..text.len() as u32;
+        StreamLabels { text: text.into(), range }
+    }
+
     /// Whether there is no label.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.range.is_empty()
     }
 
     /// The keys and values, by key.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        let mut parts = self.0.split_terminator(TERMINATOR);
-        std::iter::from_fn(move || Some((parts.next()?, parts.next()?)))
+        keys_and_values(self.as_str())
     }
 
     /// The value of a key.
@@ -32,7 +63,7 @@ impl StreamLabels {
 
     /// An opaque text that is equal for equal labels.
     pub fn as_str(&self) -> &str {
-        &self.0
+        &self.text[self.range.start as usize..self.range.end as usize]
     }
 
     /// A copy as a map.
@@ -46,7 +77,7 @@ impl StreamLabels {
             return 0;
         }
 
-        let digest = sha256(self.0.as_bytes());
+        let digest = sha256(self.as_str().as_bytes());
         u64::from_le_bytes(digest.0.as_chunks::<8>().0[0])
     }
 }
@@ -65,7 +96,51 @@ impl<K: AsRef<str>, V: AsRef<str>> FromIterator<(K, V)> for StreamLabels {
             text.push_str(part);
             text.push(TERMINATOR);
         }
-        StreamLabels(text.into())
+        StreamLabels::from_text(text)
+    }
+}
+
+impl PartialEq for StreamLabels {
+    fn eq(&self, other: &StreamLabels) -> bool {
+        self.as_str() == other.as_str()
+    }
+}
+
+impl Eq for StreamLabels {}
+
+impl PartialOrd for StreamLabels {
+    fn partial_cmp(&self, other: &StreamLabels) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for StreamLabels {
+    fn cmp(&self, other: &StreamLabels) -> Ordering {
+        self.as_str().cmp(other.as_str())
+    }
+}
+
+impl Hash for StreamLabels {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.as_str().hash(state);
+    }
+}
+
+impl Serialize for StreamLabels {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.as_str())
+    }
+}
+
+impl<'de> Deserialize<'de> for StreamLabels {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<StreamLabels, D::Error> {
+        String::deserialize(deserializer).map(StreamLabels::from_text)
+    }
+}
+
+impl fmt::Debug for StreamLabels {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("StreamLabels").field(&self.as_str()).finish()
     }
 }
 

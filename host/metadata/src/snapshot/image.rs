@@ -22,7 +22,7 @@ use crate::labels::OverriddenLabels;
 use crate::metering::Reporter;
 use crate::model::*;
 use crate::pin::{LastRun, Pin};
-use crate::prefix_labels::Labelled;
+use crate::prefix_labels::PrefixLabels;
 use crate::records::*;
 use crate::removal::Removal;
 use crate::salt::OffsetSalt;
@@ -33,6 +33,7 @@ use crate::tenant::Quotas;
 use crate::version::{V14, V15};
 use crate::wal_server::{Doubt, WalServers};
 use crate::wal_store::WalStore;
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -61,7 +62,7 @@ pub(crate) fn encode(state: &State, out: Vec<u8>) -> Vec<u8> {
             deployment: state.deployment.clone(),
             approvals: state.approvals.nodes(),
             approved_labels: state.approvals.labels(),
-            labels: state.labels.table.map().clone().into_iter().collect(),
+            labels: state.labels.encode(),
             relabelled: state.relabelled.map().clone().into_iter().collect(),
             forced: state.forced.map().clone().into_iter().collect(),
             history: state.history.events.map().clone().into_iter().collect(),
@@ -137,9 +138,7 @@ fn restore<const FORMAT: u32>(mut state: State, image: OwnedImage<FORMAT>) -> Re
     state.ambiguous = image.added.ambiguous.into_iter().map(|id| (id, ())).collect();
     state.deployment = image.added.deployment;
     state.approvals = Table::from_lists(image.added.approvals, &image.added.approved_labels);
-    for (prefix, labelled) in image.added.labels {
-        state.labels.put(prefix, labelled);
-    }
+    state.labels = PrefixLabels::decode(&image.added.labels)?;
     state.relabelled = image.added.relabelled.into_iter().collect();
     state.forced = image.added.forced.into_iter().collect();
     for (stream, events) in image.added.history {
@@ -300,7 +299,7 @@ extension! {
         44 => rolled_back: Vec<(u64, RolledBackActivation)>,
         48 => holds: Vec<(String, Hold)>,
         51 => usage_reporters: Vec<(NodeId, Reporter)>,
-        45 => labels: Vec<(Arc<str>, Labelled)>,
+        45 => labels: Bytes,
         46 => approved_labels: BTreeMap<StreamId, u64>,
         47 => relabelled: Vec<(Arc<str>, Relabelled)>,
     }

@@ -22,7 +22,7 @@ pub(crate) fn check(state: &State) {
     sums.add(state.dropping.recomputed());
     sums.add(state.approvals.recomputed());
     sums.add(state.forced.recomputed());
-    sums.add(state.labels.table.recomputed());
+    sums.add(state.labels.recomputed());
     sums.add(state.relabelled.recomputed());
     sums.add(state.history.events.recomputed());
     sums.add(state.groups.members.recomputed());
