@@ -4,6 +4,7 @@
 
 use crate::digest::{EntryHash, Sums, hash};
 use crate::model::Digest;
+use crate::prefix_labels::prefixes_of;
 use crate::state::State;
 use serde::{Deserialize, Serialize};
 
@@ -52,8 +53,7 @@ impl State {
         }
 
         let name = self.name_key(name);
-        let parents = name.rmatch_indices('/').map(|(at, _)| &name[..at]);
-        let prefix = std::iter::once(&*name).chain(parents).find(|prefix| holds.contains_key(*prefix))?;
+        let prefix = prefixes_of(&name).rfind(|prefix| holds.contains_key(*prefix))?;
         Some(Held { prefix: format!("{prefix}/") })
     }
 }
