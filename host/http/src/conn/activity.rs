@@ -9,6 +9,7 @@ use http_body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -20,6 +21,8 @@ const REUSE_TIME: Duration = Duration::from_millis(250);
 pub(crate) struct Activity {
     clock: Arc<dyn Clock>,
     state: Mutex<State>,
+    /// All output was flushed. Outside the lock, because hyper flushes in every poll.
+    is_sent: AtomicBool,
 }
 
 #[derive(Default)]
@@ -32,8 +35,6 @@ struct State {
     stuck: Option<Duration>,
     /// At least one request was received.
     used: bool,
-    /// All output was flushed.
-    sent: bool,
     /// The last response had a length.
     had_length: bool,
     /// The connection has HTTP/1, and is about to be closed.
@@ -54,8 +55,8 @@ impl State {
 
 impl Activity {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Activity {
-        let state = State { idle_since: clock.monotonic(), sent: true, ..State::default() };
-        Activity { clock, state: Mutex::new(state) }
+        let state = State { idle_since: clock.monotonic(), ..State::default() };
+        Activity { clock, state: Mutex::new(state), is_sent: AtomicBool::new(true) }
     }
 
     /// The timeout that has expired, if any.
@@ -82,8 +83,7 @@ impl Activity {
 
     /// Whether all responses were written completely.
     pub(crate) fn is_drained(&self) -> bool {
-        let state = self.state.lock();
-        state.in_flight == 0 && state.sent
+        self.is_sent.load(Relaxed) && self.state.lock().in_flight == 0
     }
 
     /// Whether a request was received.
@@ -111,7 +111,7 @@ impl Activity {
 
     /// Records that all output so far is written.
     pub(crate) fn flushed(&self) {
-        self.state.lock().sent = true;
+        self.is_sent.store(true, Relaxed);
     }
 
     /// Records whether a write has made progress.
@@ -157,8 +157,9 @@ pub(crate) struct TrackedBody<B> {
 }
 
 pub(crate) fn track<B: Body>(mut response: Response<B>, in_flight: InFlight) -> Response<TrackedBody<B>> {
+    in_flight.activity.is_sent.store(false, Relaxed);
+
     let mut state = in_flight.activity.state.lock();
-    state.sent = false;
     state.had_length = chunked::has_length(&response);
     if state.is_closing {
         chunked::announce_close(&mut response);
@@ -179,7 +180,9 @@ impl<B: Body<Data = Bytes> + Unpin> Body for TrackedBody<B> {
         let polled = Pin::new(&mut self.body).poll_frame(context);
         let activity = &self.in_flight.activity;
         executor::report_poll(matches!(polled, Poll::Ready(Some(Ok(_)))), &*activity.clock);
-        activity.state.lock().sent &= polled.is_pending();
+        if polled.is_ready() {
+            activity.is_sent.store(false, Relaxed);
+        }
         polled
     }
 

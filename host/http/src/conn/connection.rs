@@ -5,8 +5,8 @@
 
 use crate::body::BoxError;
 use crate::conn::activity::{Activity, InFlight, track};
-use crate::conn::executor;
 use crate::conn::socket::{PREFACE, Socket};
+use crate::conn::{executor, repoll};
 use bytes::Bytes;
 use headwater_node_env::wake::Relay;
 use headwater_node_env::{Connection, Env};
@@ -164,7 +164,7 @@ where
                     }
                     continue;
                 }
-                served = env.timeout(left, serving.as_mut()) => served,
+                served = env.timeout(left, repoll::on_request(serving.as_mut())) => served,
             };
             if let Some(served) = served {
                 return if is_quiet { Ended::Quiet } else { ended(served) };

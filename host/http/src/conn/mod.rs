@@ -5,6 +5,7 @@ pub(crate) mod chunked;
 pub mod connection;
 pub(crate) mod executor;
 pub mod rejection;
+pub(crate) mod repoll;
 mod socket;
 
 pub(crate) use socket::PREFACE;

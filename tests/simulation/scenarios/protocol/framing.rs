@@ -98,3 +98,34 @@ fn ambiguous_heads_are_rejected() {
         cluster.expect_content(stream, "").await
     });
 }
+
+/// Chunks are copied in runs, which end at a count, at a size, where the buffer must grow, and at the end of the body.
+#[test]
+fn many_chunks_are_stored_in_order_or_not_at_all() {
+    scenario(async |cluster| {
+        start(cluster, 1).await?;
+        let stream = "/framing/chunks";
+        cluster.client().create(url(1, stream)).await?;
+        let head = format!(
+            "POST {stream} HTTP/1.1\r\nhost: a\r\ncontent-type: application/octet-stream\r\n\
+             transfer-encoding: chunked\r\n\r\n"
+        );
+
+        let mut content = String::new();
+        let mut chunks = String::new();
+        for number in 0..3_000 {
+            let width = if number % 700 == 699 { 30_000 } else { number % 90 };
+            let chunk = format!("{number:width$},");
+            chunks += &format!("{:x}\r\n{chunk}\r\n", chunk.len());
+            content += &chunk;
+        }
+
+        let mut raw = cluster.socket(1, CLIENT_PORT).await?;
+        for (end, status) in [("0\r\n\r\n", 204), ("0\r\nx: y\r\n\r\n", 204), ("z\r\n", 400)] {
+            raw.send(format!("{head}{chunks}{end}")).await?;
+            let response = raw.head().await?;
+            ensure!(response.status == status, "{end:?}: {response:?}");
+        }
+        cluster.expect_content(stream, &content.repeat(2)).await
+    });
+}

@@ -5,6 +5,7 @@ use super::keep_alive::{self, KeepAlive};
 use crate::capacity::memory::Pressure;
 use crate::capacity::overload::Limit;
 use crate::capacity::{Reservation, Use, Watch};
+use crate::conn::repoll;
 use crate::payer::Payer;
 use crate::shared::Shared;
 use bytes::{Bytes, BytesMut};
@@ -15,6 +16,7 @@ use headwater_node_protocol::limits::PACE;
 use http_body::{Body as _, Frame};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use std::task::Poll;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -24,6 +26,9 @@ pub(crate) const UNRESERVED: usize = 4 << 10;
 pub(crate) const FIRST_RESERVATION: usize = 64 << 10;
 /// How long a request waits for upload memory before it gets 503.
 const RESERVE_TIMEOUT: Duration = Duration::from_secs(1);
+/// A run of chunks ends after this many, or after this many bytes. The limits are checked between runs.
+const RUN_CHUNKS: usize = 256;
+const RUN_BYTES: usize = 16 << 10;
 
 /// Receives the body of one request.
 pub(crate) struct Receiver<'a> {
@@ -84,7 +89,7 @@ impl Receiver<'_> {
         let mut claim = Claim { bytes: most.min(UNRESERVED), reservation: None, watch: None };
         let mut bytes = BytesMut::new();
         let mut rate = RateCheck::default();
-        while let Some(frame) = self.next_frame(incoming, &mut rate, &mut claim).await? {
+        while let Some(frame) = self.next_frame(incoming, &mut bytes, &mut rate, &mut claim).await? {
             let Ok(data) = frame.into_data() else { continue };
             self.payer.charge_upload(&*self.shared.env.clock, data.len());
 
@@ -165,36 +170,52 @@ impl Receiver<'_> {
         capacity.uploads.reserve(bytes, length, env, timeout).await.ok_or_else(|| busy(self.shared))
     }
 
+    /// Returns the next frame that the caller must add to `bytes`. Chunks before it may have been added already.
     async fn next_frame(
         &self,
         incoming: &mut Incoming,
+        bytes: &mut BytesMut,
         rate: &mut RateCheck,
         claim: &mut Claim,
     ) -> Result<Option<Frame<Bytes>>, UploadError> {
         // Most bodies come with their head: no timer for those.
         let frame = match incoming.frame().now_or_never() {
             Some(frame) => frame,
-            None => boxed(|| self.wait_for_frame(incoming, rate, claim)).await?,
+            None => boxed(|| self.wait_for_frame(incoming, bytes, rate, claim)).await?,
         };
 
         let frame = frame.transpose();
         let frame = frame.map_err(|error| UploadError::Broken(error.to_string().into()))?;
         let length = frame.as_ref().and_then(Frame::data_ref).map_or(0, Bytes::len);
-        rate.bytes += length;
-        rate.has_progress |= length > 0;
-        if let Some((watch, _)) = &mut claim.watch {
-            watch.progress(length);
-        }
+        record_progress(rate, claim, length);
         Ok(frame)
     }
 
     async fn wait_for_frame(
         &self,
         incoming: &mut Incoming,
+        bytes: &mut BytesMut,
         rate: &mut RateCheck,
         claim: &mut Claim,
     ) -> Result<Option<hyper::Result<Frame<Bytes>>>, UploadError> {
         let Shared { env, settings, .. } = self.shared;
+
+        let is_chunked = self.window == 0 && incoming.size_hint().upper().is_none();
+        // The first wait starts the window of the rate, in which these chunks must count.
+        if is_chunked && !rate.deadline.is_zero() {
+            let start = env.clock.monotonic();
+            let before = bytes.len();
+            let next = copy_run(incoming, bytes, claim.bytes).await;
+
+            let copied = bytes.len() - before;
+            self.payer.charge_upload(&*env.clock, copied);
+            record_progress(rate, claim, copied);
+            rate.waited += env.clock.monotonic().saturating_sub(start);
+            if let Poll::Ready(frame) = next {
+                return Ok(frame);
+            }
+        }
+
         loop {
             let now = env.clock.monotonic();
             if now >= rate.deadline {
@@ -245,6 +266,42 @@ impl Receiver<'_> {
             (capacity.uploads.watch(claim.bytes, move || token.cancel()), reclaimed)
         });
         Some(reclaimed)
+    }
+}
+
+/// Copies a run of the HTTP/1 chunks that have arrived into `bytes`, as far as its capacity and `claimed` allow.
+///
+/// Returns what follows them if that has been taken from `incoming`: a chunk without room, a trailer, an error or the end.
+async fn copy_run(
+    incoming: &mut Incoming,
+    bytes: &mut BytesMut,
+    claimed: usize,
+) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+    let room = bytes.capacity().min(claimed);
+    let end = bytes.len() + RUN_BYTES;
+    for _ in 0..RUN_CHUNKS {
+        repoll::request().await;
+        let Some(frame) = incoming.frame().now_or_never() else { break };
+
+        let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
+        let Some(data) = data.filter(|data| bytes.len() + data.len() <= room) else {
+            return Poll::Ready(frame);
+        };
+
+        bytes.extend_from_slice(data);
+        if bytes.len() >= end {
+            break;
+        }
+    }
+    Poll::Pending
+}
+
+#[inline]
+fn record_progress(rate: &mut RateCheck, claim: &mut Claim, length: usize) {
+    rate.bytes += length;
+    rate.has_progress |= length > 0;
+    if let Some((watch, _)) = &mut claim.watch {
+        watch.progress(length);
     }
 }
 
