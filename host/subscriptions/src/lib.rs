@@ -327,7 +327,7 @@ impl Subscriptions {
                     wake,
                     generation,
                     token: key.token(found.id, generation, now_ms),
-                    streams: shown::streams(&view, found, &tails, MAX_WAKE_STREAMS),
+                    streams: shown::without_idle(shown::streams(&view, found, &tails, MAX_WAKE_STREAMS)),
                     lease_ms: found.lease_ms,
                 })
             }

@@ -75,6 +75,15 @@ pub fn streams(view: &View, subscription: &Subscription, tails: &Tails, limit: u
     all.take(limit).map(|stream| show(stream)).collect()
 }
 
+/// Keeps only the pending streams, if there are any. Otherwise the owner of the wake's stream may not have reported its
+/// tail, and a worker can still read it from its cursor.
+pub(crate) fn without_idle(mut streams: Vec<StreamStatus>) -> Vec<StreamStatus> {
+    if streams.iter().any(|stream| stream.pending) {
+        streams.retain(|stream| stream.pending);
+    }
+    streams
+}
+
 /// Up to `limit` unread streams, which differ from one generation to the next.
 fn unread_in_turn(view: &View, subscription: &Subscription, limit: usize) -> Vec<StreamId> {
     let unread = |first| view.unread_from(subscription.id, first);
@@ -187,6 +196,9 @@ mod tests {
         let shown = streams(&view, view.subscription(subscription).unwrap(), &vec![(busy, Position(5))], 9);
         assert_eq!(Vec::from_iter(shown.iter().map(|it| (it.id, it.pending))), [(busy, true), (idle, false)]);
         assert_eq!(shown[1].acked, shown[1].tail);
+
+        assert_eq!(without_idle(shown.clone()), shown[..1]);
+        assert_eq!(without_idle(shown[1..].to_vec()), shown[1..]);
     }
 
     #[test]

@@ -129,3 +129,31 @@ fn unlink_accepts_encoded_and_plain_names() {
         assert_eq!(left, ["a%20b/e"]);
     });
 }
+
+#[test]
+fn a_claim_omits_idle_streams() {
+    run(async {
+        let mut cluster = Cluster::new(65);
+        cluster.start(1).await;
+        cluster.create(1, "/wake").await;
+        for stream in ["/jobs/idle", "/jobs/busy"] {
+            cluster.create(1, stream).await;
+            cluster.append(1, stream, "old").await;
+        }
+        let spec = r#"{ "type": "pull-wake", "pattern": "jobs/*", "wake_stream": "wake" }"#;
+        let created = cluster.follow_retrying(1, Method::PUT, "/__ds/subscriptions/s", spec).await;
+        assert_eq!(created.status, StatusCode::CREATED, "{created:?}");
+        cluster.append(1, "/jobs/busy", "new").await;
+        wait_for_generations(&cluster, &[1]).await;
+
+        let paths = |response: Value| -> Vec<Value> {
+            response["streams"].as_array().unwrap().iter().map(|it| it["path"].clone()).collect()
+        };
+        let claim =
+            cluster.request(1, Method::POST, "/__ds/subscriptions/s/claim", r#"{ "worker": "w" }"#).await;
+        assert_eq!(paths(claim.json()), ["jobs/busy"]);
+
+        let described = cluster.request(1, Method::GET, "/__ds/subscriptions/s", "").await;
+        assert_eq!(paths(described.json()).len(), 2);
+    });
+}
