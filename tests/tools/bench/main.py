@@ -16,6 +16,8 @@ import batched
 import bill
 import bulk
 import chats
+import chunks
+import claims
 import detector
 import disk
 import drains
@@ -51,6 +53,8 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[LabelledRow]]] = {
     "baseline": baseline.speed,
     "slow-flushes": disk.slow_flushes,
     "large-appends": disk.large_appends,
+    "chunked-appends": chunks.appends,
+    "claim-bytes": claims.response_bytes,
     "paced-streams": disk.paced_streams,
     "catch-up": disk.catch_up,
     "read-cpu": reads.cpu,
