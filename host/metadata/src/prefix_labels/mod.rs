@@ -20,7 +20,6 @@ use crate::digest::{Sums, hash};
 use crate::model::{Digest, Stream};
 use crate::state::State;
 use set::keys_and_values;
-use std::collections::BTreeSet;
 use tree::{Entry, Labelled, Tree};
 
 /// The prefixes that have labels. They stay in memory, because routing looks them up.
@@ -154,13 +153,6 @@ impl State {
         let rest = rest.skip_while(move |labelled| labelled.entry().prefix == from);
         let rest = rest.take_while(move |labelled| labelled.entry().prefix.starts_with(&parent));
         own.into_iter().chain(rest).map(|labelled| (labelled.entry().prefix, labelled.labels()))
-    }
-
-    /// The distinct labels that streams can have, each with the first prefix that gives them. Visits every prefix.
-    pub fn label_combinations(&self) -> impl Iterator<Item = (&str, StreamLabels)> {
-        let mut seen = BTreeSet::new();
-        let all = self.labelled_prefixes("", None).map(|(prefix, _)| (prefix, self.stream_labels(prefix)));
-        all.filter(move |(_, labels)| seen.insert(labels.clone()))
     }
 
     /// A value that changes whenever a label of a prefix does.

@@ -97,10 +97,6 @@ fn pages_and_combinations_cover_each_prefix_once() {
     assert_eq!(page(None), ["/t", "/t/a", "/t/b"]);
     assert_eq!(page(Some("/t")), ["/t/a", "/t/b"]);
     assert_eq!(page(Some("/t/a")), ["/t/b"]);
-
-    let combinations =
-        cluster.state.label_combinations().map(|(prefix, labels)| format!("{prefix} {labels}"));
-    assert_eq!(Vec::from_iter(combinations), ["/t a=1", "/t/a a=1 b=1", "/tx b=1"]);
 }
 
 #[test]
