@@ -1,4 +1,4 @@
-"""Many small operations through one client: appends to one stream, a long listing, and a copy of chats."""
+"""Many small operations through one client: appends to one stream, a long listing, a read, and a copy of chats."""
 
 import asyncio
 import json
@@ -16,6 +16,9 @@ CALLERS = {"typescript": ["node", HERE / "calls.mjs"], "python": [*PYTHON, HERE 
 APPENDS = 2000
 APPEND_LIMIT = 5
 LIST_LIMIT = 3
+READ_LIMIT = 2
+# By the number of messages.
+READ_ROUNDS = {2000: 101, 200_000: 9}
 COPY_LIMIT = 1.3
 WIDEST = ["--parallel=256"]
 CHAT = json.dumps([{"type": "text-delta", "id": "0", "delta": f"word {number}"} for number in range(100)])
@@ -43,6 +46,15 @@ async def python_listing(settings: Settings) -> AsyncIterator[LabelledRow]:
     plain = row.pop("httpx")
     for client, time_ms in row.items():
         yield {"client": client, "ms": time_ms, "httpx_ms": plain, **verdict(time_ms / plain, LIST_LIMIT)}
+
+
+async def python_reading(settings: Settings) -> AsyncIterator[LabelledRow]:
+    with Testbed() as testbed:
+        [node] = await testbed.cluster(settings.binary, 1)
+        for messages, default_rounds in READ_ROUNDS.items():
+            rounds = settings.repetitions(default_rounds)
+            row = await load.measure(*PYTHON, HERE / "calls.py", "read", node.url, messages, rounds)
+            yield {"messages": messages, **row, **verdict(row["read_cpu_ms"] / row["httpx_cpu_ms"], READ_LIMIT)}
 
 
 async def write_chats(node: Server, count: int) -> None:

@@ -1,6 +1,7 @@
 """Takes the samples of bulk.py with the Python client. `append` works as calls.mjs does."""
 
 import asyncio
+import gc
 import json
 import sys
 import time
@@ -81,5 +82,44 @@ def compare_listings() -> dict[str, float]:
     return {client: median(times[client] for times in rounds) for client in listings}
 
 
+def plain_messages(http: httpx.Client, name: str) -> list[object]:
+    messages = []
+    offset = "-1"
+    while True:
+        response = http.get(URL + name, params={"offset": offset})
+        messages += response.json()
+        if "Stream-Closed" in response.headers:
+            return messages
+        offset = response.headers["Stream-Next-Offset"]
+
+
+def read_cpu_ms(read: Callable[[], list[object]]) -> float:
+    # A full collection would otherwise charge one reader for the objects of both.
+    gc.collect()
+    before = time.process_time()
+    messages = read()
+    used = time.process_time() - before
+    assert messages == MESSAGES
+    return 1000 * used
+
+
+def compare_reads() -> dict[str, float]:
+    name = f"/python/{uuid.uuid4()}"
+    with httpx.Client() as http, Headwater(URL) as blocking:
+        http.put(URL + name, json=MESSAGES, headers={"Stream-Closed": "true"}).raise_for_status()
+        reads: dict[str, Callable[[], list[object]]] = {
+            "httpx_cpu_ms": lambda: plain_messages(http, name),
+            "read_cpu_ms": lambda: list(blocking.read(name)),
+        }
+        rounds = [{column: read_cpu_ms(read) for column, read in reads.items()} for _ in range(ROUNDS)]
+    return {column: median(times[column] for times in rounds) for column in reads}
+
+
+COMPARISONS: dict[str, Callable[[], dict[str, float]]] = {
+    "append": lambda: asyncio.run(compare_appends()),
+    "list": compare_listings,
+    "read": compare_reads,
+}
+
 if __name__ == "__main__":
-    print(json.dumps(asyncio.run(compare_appends()) if sys.argv[1] == "append" else compare_listings()))
+    print(json.dumps(COMPARISONS[sys.argv[1]]()))

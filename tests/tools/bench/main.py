@@ -132,6 +132,7 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[LabelledRow]]] = {
     "backend-latency": replies.with_and_without_batches,
     "concurrent-appends": bulk.concurrent_appends,
     "python-list": bulk.python_listing,
+    "python-read": bulk.python_reading,
     "copy-chats": bulk.copied_chats,
     "job-memory": jobs.memory,
     "failover-disk": partial(failover.rounds, failover.kill, "disk"),

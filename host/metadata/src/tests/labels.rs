@@ -86,7 +86,7 @@ fn whole_segments_match_and_the_longer_prefix_wins() {
 }
 
 #[test]
-fn pages_and_combinations_cover_each_prefix_once() {
+fn pages_cover_each_prefix_once() {
     let mut cluster = Cluster::at_version(version::V23);
     for (prefix, words) in [("/t", "a=1"), ("/t-x", "a=1"), ("/t/a", "b=1"), ("/t/b", "b=1"), ("/tx", "b=1")]
     {
