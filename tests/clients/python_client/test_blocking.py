@@ -199,6 +199,16 @@ def test_another_thread_cancels_a_reader(client: Headwater, name: str) -> None:
     assert (list(reader), reader.reason) == ([], None)
 
 
+def test_a_cancel_ends_a_read_within_a_batch(client: Headwater, name: str) -> None:
+    client.write(name, [1, 2, 3])
+    reader = client.read(name)
+    messages = iter(reader)
+    assert next(messages) == 1
+    reader.cancel()
+    assert (list(messages), reader.reason) == ([], None)
+    assert list(client.read(name, offset=reader.offset)) == [2, 3]
+
+
 def test_close_fails_the_replies(client: Headwater, url: str, name: str) -> None:
     def tokens(stopped: threading.Event) -> Iterator[int]:
         yield 1

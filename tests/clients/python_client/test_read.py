@@ -10,7 +10,7 @@ import pytest
 from headwater_client import AsyncHeadwater, HeadwaterError
 from headwater_client._events import Batch, EventParser
 
-from faults import NEVER, Model, Network, fails_with, plain, source, stored, until
+from faults import NEVER, PATIENCE, Model, Network, fails_with, plain, source, stored, until
 from servers import TOKEN, Cluster
 
 pytestmark = pytest.mark.anyio
@@ -142,6 +142,39 @@ async def test_leaving_or_cancelling_closes_the_connection(
     with pytest.raises(asyncio.CancelledError):
         await reading
     assert responses[-1].is_closed
+
+
+async def test_finished_reads_share_a_connection(
+    watched: AsyncHeadwater, network: Network, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("headwater_client._reader._END_SECONDS", PATIENCE)
+    connections: set[object] = set()
+
+    async def record(request: httpx.Request) -> httpx.Response:
+        response = await network.deliver(request)
+        connections.add(response.extensions["network_stream"])
+        return response
+
+    await watched.create(name)
+    await watched.append(name, 1)
+    await watched.stop(name)
+    network.fault = record
+    for _ in range(3):
+        assert await stored(watched, name) == ([1], "stopped")
+    assert len(connections) == 1
+
+
+@pytest.mark.parametrize("is_cut", [True, False])
+async def test_the_close_ends_a_read_whose_response_does_not_end(is_cut: bool) -> None:
+    async def events() -> AsyncIterator[bytes]:
+        yield b'event: data\ndata:[1]\n\nevent: control\ndata:{"streamNextOffset":"1","streamClosed":true}\n\n'
+        if is_cut:
+            raise httpx.ReadError("the test has cut the connection")
+        await asyncio.Event().wait()
+
+    responses = [httpx.Response(200, headers={"Content-Type": "text/event-stream"}, content=events())]
+    async with httpx.AsyncClient(transport=httpx.MockTransport(lambda request: responses.pop())) as http:
+        assert await stored(AsyncHeadwater("http://one.test", http=http), "/a") == ([1], "completed")
 
 
 async def test_a_cancel_at_any_step_of_connecting_leaves_no_socket(streams: AsyncHeadwater, name: str) -> None:

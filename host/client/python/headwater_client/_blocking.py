@@ -227,6 +227,8 @@ class Reader(Position):
         self._client = client
         self._reader = reader
         self._cancelled: Future[Any] = Future()
+        # Checked after each message. Asking the future takes a lock, which costs as much as decoding a message.
+        self._is_cancelled = False
 
     def __iter__(self) -> Iterator[Any]:
         background = self._client._background()
@@ -235,11 +237,12 @@ class Reader(Position):
         while (batch := self._next_batch(background, batches)) is not None:
             for message in self._deliver(batch):
                 yield message
-                if self._cancelled.done():
+                if self._is_cancelled:
                     return
 
     def cancel(self) -> None:
         """Ends the iteration for good, from any thread. `reason` stays `None`."""
+        self._is_cancelled = True
         with suppress(InvalidStateError):
             self._cancelled.set_result(None)
 
@@ -247,7 +250,7 @@ class Reader(Position):
         batch = background.submit(_next(batches))
         try:
             wait([batch, self._cancelled], return_when=FIRST_COMPLETED)
-            return None if self._cancelled.done() else batch.result()
+            return None if self._is_cancelled else batch.result()
         finally:
             batch.cancel()
 

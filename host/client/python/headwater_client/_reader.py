@@ -3,6 +3,7 @@
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from contextlib import suppress
 from typing import Any, TypeVar
 
 import httpx
@@ -10,34 +11,44 @@ import httpx
 from ._connection import Connection, Request
 from ._errors import HeadwaterError, invalid_argument
 from ._events import Batch, EventParser
+from ._timeouts import time_limit
 from ._types import Reason
 
 T = TypeVar("T")
 
 _RECONNECT_INTERVAL = 0.25
+# A server ends its response right after the close. Waiting longer for that would cost more than a new connection.
+_END_SECONDS = 0.05
 
 
 class Position:
     """What the asynchronous and the blocking reader know of their progress."""
 
-    offset: str
-    """The position after the last message that was yielded. Save it, and pass it to `read` to resume."""
     reason: Reason | None
     """How the stream ended, once the iteration has reached its close."""
 
     def __init__(self, offset: str) -> None:
-        _parse_offset(offset)
         self.offset = offset
         self.reason = None
 
+    @property
+    def offset(self) -> str:
+        """The position after the last message that was yielded. Save it, and pass it to `read` to resume."""
+        start, skipped = self._position
+        return f"{start},{skipped}" if skipped else start
+
+    @offset.setter
+    def offset(self, position: str) -> None:
+        self._position = _parse_offset(position)
+
     def _deliver(self, batch: Batch) -> Iterator[Any]:
-        start, skipped = _parse_offset(self.offset)
+        start, skipped = self._position
         total = len(batch.messages)
-        for count in range(skipped + 1, total + 1):
-            self.offset = batch.offset if count == total else f"{start},{count}"
-            yield batch.messages[count - 1]
+        for count, message in enumerate(batch.messages[skipped:], skipped + 1):
+            self._position = (start, count) if count < total else (batch.offset, 0)
+            yield message
         # After a resume, the server may cut its batches elsewhere.
-        self.offset = f"{batch.offset},{skipped - total}" if skipped > total else batch.offset
+        self._position = (batch.offset, max(0, skipped - total))
         self.reason = batch.reason
 
 
@@ -94,12 +105,14 @@ async def _follow(
         failure = None
         try:
             parser = EventParser(request.action, response)
-            async for chunk in response.aiter_bytes():
+            chunks = response.aiter_bytes()
+            async for chunk in chunks:
                 await connection.reads.enter()
                 for batch in parser.feed(chunk):
                     for item in unpack(batch):
                         yield item
                     if batch.reason is not None:
+                        await _read_end(chunks)
                         return
             if batch is None:
                 raise httpx.ReadError("the response ended before its first control event")
@@ -115,6 +128,13 @@ async def _follow(
             backoff = connection.backoff(is_under_way=True)
         if failure is not None:
             await backoff.wait(failure)
+
+
+async def _read_end(chunks: AsyncIterator[bytes]) -> None:
+    """httpx reuses a connection only after the end of its response. The read is complete even if that never comes."""
+    with suppress(httpx.RequestError, OSError):
+        async with time_limit(_END_SECONDS):
+            await anext(chunks, None)
 
 
 def _parse_offset(position: str) -> tuple[str, int]:
