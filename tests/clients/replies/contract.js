@@ -122,8 +122,6 @@ const TRANSPORTS = {
   },
 }
 
-// Node loads its connection pool for the first request.
-await fetch(await listen(createServer((request, response) => response.end())))
 for (const [transport, connect] of Object.entries(TRANSPORTS)) {
   for (const each of JSON.parse(readFileSync(inRepository("tests/clients/contract/cases.json")))) {
     await check(`${transport}: ${each.name}`, () => run(each, connect))

@@ -5,7 +5,7 @@ import { createServer } from "node:http"
 import { setImmediate as nextTurn } from "node:timers/promises"
 import { gzipSync } from "node:zlib"
 import { check, collect, eventually, Headwater, holds, pass, range } from "./common.js"
-import { listen } from "./servers.js"
+import { firstLine, listen, start } from "./servers.js"
 
 const EVENTS = { "content-type": "text/event-stream", connection: "close" }
 
@@ -24,8 +24,34 @@ async function serve(handler, options) {
 
 const usesFetch = (headers) => "accept-encoding" in headers
 
-// Node loads its connection pool for the first request.
-await fetch((await serve((response) => response.end())).url)
+/** Reads in a new process, which has not loaded Node's pool yet. Returns its first line. */
+function readInNewProcess(url, setUp = "") {
+  const script = `
+    import { readUrl } from "${import.meta.resolve("./common.js")}"
+    ${setUp}
+    for await (const message of readUrl("${url}")) console.log(message)`
+  return firstLine(start(process.execPath, ["--input-type=module", "--eval", script]))
+}
+
+await check("the first request of a process uses the pool too", async (name) => {
+  const { url, requests } = await serve((response) => response.writeHead(200, EVENTS).end(event(1, 1, true)))
+  assert.equal(await readInNewProcess(url + name), "1")
+  assert.deepEqual(requests.map(usesFetch), [false])
+})
+
+await check("the first request keeps a pool that an older undici has set", async (name) => {
+  const { url } = await serve((response) => response.writeHead(200, EVENTS).end(event(1, 1, true)))
+  const setUp = 'globalThis[Symbol.for("undici.globalDispatcher.1")] = { dispatch: () => console.log("own pool") }'
+  assert.equal(await readInNewProcess(url + name, setUp), "own pool")
+})
+
+await check("a response that breaks off yields what has arrived, and is resumed", async (name) => {
+  const { streams, requests } = await serve((response, count) => {
+    response.writeHead(200, EVENTS).write(event(count, count, count === 2), () => response.destroy())
+  })
+  await holds(streams.read(name), [1, 2])
+  assert.deepEqual(requests.map(usesFetch), [false, false])
+})
 
 await check("a slow consumer pauses its socket", async (name) => {
   // These 64 MB exceed the kernel's buffers.

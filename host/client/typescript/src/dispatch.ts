@@ -2,7 +2,7 @@
 // application's settings of that pool, such as a proxy or a CA, still apply.
 
 import type { ResponseHeaders } from "./errors.js"
-import type { Received, Transport } from "./http.js"
+import type { Pending, Received, Transport } from "./http.js"
 
 /** undici shares its pool under this key. The number is the version of the interface below. */
 const DISPATCHER = Symbol.for("undici.globalDispatcher.1")
@@ -31,7 +31,15 @@ interface Dispatcher<To> {
   isMockActive?: boolean
 }
 
-const pools = globalThis as { [DISPATCHER]?: Dispatcher<Handler>; [FETCH_DISPATCHER]?: Dispatcher<object> }
+interface Pools {
+  [DISPATCHER]?: Dispatcher<Handler>
+  [FETCH_DISPATCHER]?: Dispatcher<object>
+}
+
+function loadPools(): Pools {
+  // Node creates its pool at the first use of a name such as this.
+  return typeof Response === "function" ? (globalThis as Pools) : {}
+}
 
 /** With HTTP/2, an abort keeps the connection, so the retries after a timeout would go to the same silent node. */
 export function fetchOverHttp1(url: string, init: RequestInit): Promise<Response> {
@@ -41,8 +49,7 @@ export function fetchOverHttp1(url: string, init: RequestInit): Promise<Response
 
 /** Returns undefined outside Node. */
 function http1Dispatcher(): Dispatcher<object> | undefined {
-  // Node creates its pool at the first use of a name such as this.
-  if (typeof Response !== "function") return undefined
+  const pools = loadPools()
   const pool = pools[FETCH_DISPATCHER]
   if (!pool) return undefined
 
@@ -58,8 +65,10 @@ function http1Dispatcher(): Dispatcher<object> | undefined {
 
 /** Returns undefined outside Node, and if `fetch` was replaced, because the replacement must see every request. */
 export function nodeTransport(): Transport | undefined {
-  const dispatcher = pools[DISPATCHER]
-  if (!dispatcher || !/internal\/deps\/undici|lazyUndici/.test(String(fetch))) return undefined
+  if (!/internal\/deps\/undici|lazyUndici/.test(String(fetch))) return undefined
+  // Loading would replace a pool that the application has set with an older undici.
+  const dispatcher = (globalThis as Pools)[DISPATCHER] ?? loadPools()[DISPATCHER]
+  if (!dispatcher) return undefined
 
   return async (href, { method, body, signal, ...init }) => {
     // Firewalls and policies see the same agent as with `fetch`.
@@ -75,7 +84,7 @@ export function nodeTransport(): Transport | undefined {
       const location = isRedirect && response.headers.get("location")
       if (!location) return response
 
-      while ((await exchange.read()) !== undefined);
+      while ((await response.read()) !== undefined);
       const next = new URL(location, url)
       // As in `fetch`.
       if (next.origin !== url.origin) delete headers.authorization
@@ -104,11 +113,12 @@ class Exchange implements Handler {
   #status = 0
   #fields: unknown[] = []
   #unread = ""
+  #isPaused = false
   #isComplete = false
   #failure: { error: unknown } | undefined
   #abort: (() => void) | undefined
   #resume: (() => void) | undefined
-  #wake: (() => void) | undefined
+  #onChange: (() => void) | undefined
 
   constructor(signal: AbortSignal) {
     this.#signal = signal
@@ -116,16 +126,25 @@ class Exchange implements Handler {
   }
 
   async response(): Promise<Received> {
-    while (this.#status < 200) await this.#changed()
-    return { status: this.#status, headers: headersOf(this.#fields), read: () => this.read() }
+    while (this.#status < 200) {
+      if (this.#failure) throw this.#failure.error
+      await new Promise<void>((resolve) => (this.#onChange = resolve))
+    }
+    return { status: this.#status, headers: headersOf(this.#fields), read: () => ({ then: this.#read }) }
   }
 
-  async read(): Promise<string | undefined> {
-    while (this.#unread === "" && !this.#isComplete) await this.#changed()
+  readonly #read: Pending<string | undefined>["then"] = (succeed, fail) => {
     const part = this.#unread
     this.#unread = ""
-    if (part.length >= MOST_UNREAD && !this.#isComplete && !this.#failure) this.#resume?.()
-    return part === "" ? undefined : part
+    if (part !== "") succeed(part)
+    else if (this.#isComplete) succeed(undefined)
+    else if (this.#failure) fail(this.#failure.error)
+    else this.#onChange = () => this.#read(succeed, fail)
+
+    if (this.#isPaused && !this.#isComplete && !this.#failure) {
+      this.#isPaused = false
+      this.#resume?.()
+    }
   }
 
   onConnect(abort: () => void): void {
@@ -137,14 +156,15 @@ class Exchange implements Handler {
     this.#status = status
     this.#fields = fields
     this.#resume = resume
-    this.#wake?.()
+    this.#wake()
     return true
   }
 
   onData(chunk: Uint8Array): boolean {
     this.#unread += this.#decoder.decode(chunk, { stream: true })
-    this.#wake?.()
-    return this.#unread.length < MOST_UNREAD
+    this.#wake()
+    this.#isPaused = this.#unread.length >= MOST_UNREAD
+    return !this.#isPaused
   }
 
   onComplete(): void {
@@ -163,11 +183,12 @@ class Exchange implements Handler {
 
   #end(): void {
     this.#signal.removeEventListener("abort", this.#onAbort)
-    this.#wake?.()
+    this.#wake()
   }
 
-  #changed(): Promise<void> {
-    if (this.#failure) throw this.#failure.error
-    return new Promise((resolve) => (this.#wake = resolve))
+  #wake(): void {
+    const onChange = this.#onChange
+    this.#onChange = undefined
+    onChange?.()
   }
 }

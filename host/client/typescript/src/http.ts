@@ -33,10 +33,15 @@ export interface Call {
   init?: RequestInit
 }
 
+/** A result for one caller. It need not be a promise, because each costs a reader CPU time for every message. */
+export interface Pending<T> {
+  then: (succeed: (value: T) => void, fail: (error: unknown) => void) => unknown
+}
+
 /** A response whose body has not been read. */
 export interface Received extends ResponseHead {
   /** Returns the next part of the body, or undefined at its end. */
-  read: () => Promise<string | undefined>
+  read: () => Pending<string | undefined>
 }
 
 export type Transport = (
@@ -166,10 +171,8 @@ export class Attempt {
   }
 
   /** Returns the next part of the body, or undefined at its end. The server may be silent for `grace` seconds more. */
-  async read(grace = 0): Promise<string | undefined> {
-    const part = await this.#within(this.#timeout + grace, (this.#response as Received).read())
-    this.#isComplete = part === undefined
-    return part
+  read(grace = 0): Promise<string | undefined> {
+    return this.#within(this.#timeout + grace, (this.#response as Received).read())
   }
 
   async readAll(): Promise<string> {
@@ -202,8 +205,8 @@ export class Attempt {
     this.#controller.abort()
   }
 
-  /** Throws after the time or a close, even if the promise never settles. */
-  #within<T>(seconds: number, promise: Promise<T>, describe: (error: unknown) => Error = this.#describe): Promise<T> {
+  /** Throws after the time or a close, even if the result never comes. */
+  #within<T>(seconds: number, pending: Pending<T>, describe: (error: unknown) => Error = this.#describe): Promise<T> {
     return new Promise((resolve, reject) => {
       this.#limit = seconds
       this.#reject = reject
@@ -211,9 +214,11 @@ export class Attempt {
       else this.#silence.begin(seconds)
       const succeed = (value: T) => {
         this.#silence.end()
+        // Only the end of the body has no value.
+        this.#isComplete = value === undefined
         resolve(value)
       }
-      promise.then(succeed, (error: unknown) => reject(describe(error)))
+      pending.then(succeed, (error) => reject(describe(error)))
     })
   }
 }
