@@ -164,7 +164,7 @@ where
                     }
                     continue;
                 }
-                served = env.timeout(left, repoll::on_request(serving.as_mut())) => served,
+                served = env.timeout(left, repoll::OnRequest(serving.as_mut())) => served,
             };
             if let Some(served) = served {
                 return if is_quiet { Ended::Quiet } else { ended(served) };

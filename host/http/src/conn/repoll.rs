@@ -5,7 +5,7 @@
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::task::Poll;
+use std::task::{Context, Poll};
 
 thread_local! {
     /// Whether a handler has asked for another poll during this one.
@@ -13,16 +13,20 @@ thread_local! {
 }
 
 /// Polls a connection, and does so again at once whenever its handler calls [`request`].
-pub(super) fn on_request<F: Future>(mut connection: Pin<&mut F>) -> impl Future<Output = F::Output> {
-    poll_fn(move |context| {
+pub(super) struct OnRequest<'a, F>(pub(super) Pin<&'a mut F>);
+
+impl<F: Future> Future for OnRequest<'_, F> {
+    type Output = F::Output;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
         loop {
             IS_REQUESTED.set(false);
-            let polled = connection.as_mut().poll(context);
+            let polled = self.0.as_mut().poll(context);
             if polled.is_ready() || !IS_REQUESTED.get() {
                 return polled;
             }
         }
-    })
+    }
 }
 
 /// Resolves in the next poll of the connection. Neither timers nor other tasks run before that, so the caller must limit
@@ -58,7 +62,7 @@ mod tests {
             std::future::pending::<()>().await;
         });
 
-        assert_eq!(on_request(connection).now_or_never(), None);
+        assert_eq!(OnRequest(connection).now_or_never(), None);
         assert_eq!(steps.get(), 3);
     }
 
