@@ -94,6 +94,16 @@ pub fn check_label(key: &str, value: &str) -> Result<(), String> {
     if value.contains(char::is_control) {
         return Err(format!("the value of label `{key}` has a control character"));
     }
+
+    // A rule would silently miss these, although they are printed like the labels that were meant.
+    if value.trim() != value {
+        return Err(format!("the value of label `{key}` begins or ends with a space: remove it"));
+    }
+    if value.split_whitespace().skip(1).any(|word| word.contains('=')) {
+        return Err(format!(
+            "the value of label `{key}` looks like further labels: give each one separately"
+        ));
+    }
     Ok(())
 }
 

@@ -131,6 +131,16 @@ fn invalid_and_excessive_labels_are_rejected() {
 }
 
 #[test]
+fn a_value_with_a_misplaced_space_is_rejected() {
+    for value in ["suspended ", " suspended", "suspended\u{a0}", "pro status=suspended"] {
+        assert!(crate::check_label("plan", value).is_err(), "{value:?}");
+    }
+    for value in ["Acme Inc.", "YWNtZQ=="] {
+        assert_eq!(crate::check_label("owner", value), Ok(()));
+    }
+}
+
+#[test]
 fn a_change_leaves_the_deployment_and_other_prefixes_alone() {
     let mut cluster = enforcing();
     placed_stream(&mut cluster, "/t/a/1");
