@@ -68,7 +68,10 @@ impl Guard {
     }
 
     async fn handle(&self, node: &AdminState, mut request: Request, next: Next) -> Result<Response, Problem> {
-        self.inputs.check(&mut request, &self.state).await?;
+        // By the declared effect, so that a dry run refuses what its change would.
+        if self.declared.effect.is_change() {
+            self.inputs.check(&mut request, &self.state).await?;
+        }
         if self.declared.needs_raise && node.metadata.view().awaits_raise() {
             return Err(Problem::unavailable(node.phase.borrow().to_string()));
         }

@@ -137,6 +137,8 @@ pub(crate) fn complete(operation: &mut Operation, Declaration { effect, reach, .
     let responses = &mut operation.responses.responses;
     if !matches!(effect, Effect::Reads) {
         responses.extend(BadRequest::responses());
+    }
+    if effect.is_change() {
         responses.extend(NotMatched::responses());
     }
     if !effect.is_for_readers() {

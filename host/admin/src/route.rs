@@ -27,6 +27,10 @@ impl Effect {
     pub(crate) fn is_for_readers(self) -> bool {
         matches!(self, Effect::Reads | Effect::Rehearses)
     }
+
+    pub(crate) fn is_change(self) -> bool {
+        matches!(self, Effect::Changes(_) | Effect::Polls(_))
+    }
 }
 
 /// The words with which an event describes a change.

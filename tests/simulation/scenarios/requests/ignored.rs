@@ -16,6 +16,8 @@ const CONDITIONS: [(&str, &str); 6] = [
     ("headwater-stream-tag", "\"stream-0\""),
 ];
 const DRY_RUN: &str = r#"{"dry_run":true}"#;
+/// The ends of the paths whose `POST` changes nothing.
+const READS: [&str; 4] = ["/tail", "/simulate", "/preview", "/rehearse"];
 
 #[test]
 fn every_admin_change_refuses_what_it_would_ignore() {
@@ -28,6 +30,10 @@ fn every_admin_change_refuses_what_it_would_ignore() {
         let document = admin.get("/admin/openapi/admin").await?.json()?;
         let mut changes = 0;
         for (route, item) in document["paths"].as_object().context("no paths")? {
+            if READS.iter().any(|end| route.ends_with(end)) {
+                continue;
+            }
+
             let path = route.replace("{node}", "2").replace("{stream}", "s").replace(['{', '}'], "");
             for method in ["POST", "PUT", "DELETE"] {
                 let Some(operation) = item.get(method.to_lowercase()) else { continue };
@@ -59,6 +65,7 @@ fn every_admin_change_refuses_what_it_would_ignore() {
 
         let trim = admin.post("/admin/streams/s/trim?dry_run=true", &json!({ "before": "now" })).await?;
         trim.expect(400)?;
+        admin.post("/admin/tail?trace=1", &json!({ "stream": "/s" })).await?.expect(200)?;
         assert_eq!(cluster.command(1, &["export"]).await?, before);
         assert_eq!(admin.node(2).await?["draining"], false);
         cluster.expect_content("/s", "a").await
