@@ -8,7 +8,8 @@ import load
 from servers import Server, Testbed
 from settings import MIB, Row, Settings
 
-PREFIXES = 100_000
+PREFIXES, FEW_PREFIXES = 100_000, 100
+BURST_WORKERS = 64
 # Requests in each round, and how many are sent at once.
 ROUND, WORKERS = 1_000, 8
 
@@ -37,7 +38,7 @@ async def post_all(url: str, bodies: Iterable[Body], workers: int) -> None:
 
 async def label_tenants(node: Server, count: int) -> None:
     """Labels /t/0/, /t/1/ and so on."""
-    await post_all(f"{node.admin}/admin/labels", map(signup, range(count)), 64)
+    await post_all(f"{node.admin}/admin/labels", map(signup, range(count)), BURST_WORKERS)
 
 
 async def settled_memory(node: Server) -> int:
@@ -45,8 +46,19 @@ async def settled_memory(node: Server) -> int:
     return node.memory("RssAnon")
 
 
+async def left_by_requests(settings: Settings, count: int) -> int:
+    """What as many signups leave in a node's caches and allocator if they only change a few prefixes."""
+    with Testbed() as testbed:
+        [node] = await testbed.cluster(settings.binary, 1)
+        empty = await settled_memory(node)
+
+        changes = (signup(tenant) | {"prefix": f"/t/{tenant % FEW_PREFIXES}/"} for tenant in range(count))
+        await post_all(f"{node.admin}/admin/labels", changes, BURST_WORKERS)
+        return await settled_memory(node) - empty
+
+
 async def memory(settings: Settings) -> AsyncIterator[Row]:
-    """What the labels add to a node. Until it restarts, that includes what the signups have left in its caches."""
+    """What the labels add to a node. Until it restarts, that includes what the burst of requests has left."""
     prefixes = settings.tenants or PREFIXES
     with Testbed() as testbed:
         [node] = await testbed.cluster(settings.binary, 1)
@@ -59,7 +71,10 @@ async def memory(settings: Settings) -> AsyncIterator[Row]:
         node.start()
         await node.ready()
         restarted = await settled_memory(node) - empty
-        yield {"prefixes": prefixes, "running_mib": running / MIB, "restarted_mib": restarted / MIB}
+
+    control = await left_by_requests(settings, prefixes)
+    row: Row = {"prefixes": prefixes, "running_mib": running / MIB, "restarted_mib": restarted / MIB}
+    yield row | {"few_prefixes_mib": control / MIB}
 
 
 async def signups(settings: Settings) -> AsyncIterator[Row]:
