@@ -20,6 +20,8 @@ import {
 } from "./page.js"
 
 const HTML = '<img src="/x" onerror="document.title=1"><script>document.title=1</script>'
+// A label has no `=` after a space.
+const LABEL_HTML = HTML.replaceAll(" ", "/")
 const NAME = `/odd/m%C3%BCnchen%2F%3Cb%3E&a=b+%23${"x".repeat(80)}`
 
 await inBrowser(async (page) => {
@@ -54,10 +56,10 @@ await inBrowser(async (page) => {
   await fitsPhone(page)
 
   step("labels are text")
-  await admin("labels", { prefix: "/", set: { plan: "free", note: HTML } })
+  await admin("labels", { prefix: "/", set: { plan: "free", note: LABEL_HTML } })
   await admin("labels", { prefix: "/odd/", set: { plan: "x".repeat(128) } })
   await sees(card(page, "Stream"), `plan=${"x".repeat(128)}`)
-  await sees(card(page, "Stream"), `note=${HTML}`)
+  await sees(card(page, "Stream"), `note=${LABEL_HTML}`)
   assert.equal(await page.locator("main").locator("img, script").count(), 0)
   await fitsPhone(page)
 
