@@ -29,6 +29,7 @@ pub mod stderr;
 pub mod task;
 mod timeout;
 pub mod wake;
+mod write_buffer;
 
 pub use backoff::Backoff;
 pub use counters::{add, count, raise};
@@ -39,6 +40,7 @@ pub use log_limit::{LogBudget, LogLimit};
 pub use outage::Outage;
 pub use page_cache::limit_disk_reads;
 pub use real::{RealDisk, make_new_files_private, open_files};
+pub use write_buffer::WriteBuffer;
 
 use std::future::Future;
 use std::io;

@@ -309,8 +309,8 @@ impl Disk for RealDisk {
             return Err(taken());
         }
         let parent = Self::parent(path);
-        let (temp, mut file) = Self::create_temp(path)?;
-        let published = bulk::write_and_sync(&mut file, contents).and_then(|()| Self::publish(&temp, path));
+        let (temp, file) = Self::create_temp(path)?;
+        let published = bulk::write_and_sync(file, contents).and_then(|()| Self::publish(&temp, path));
         if let Err(error) = published {
             // Best effort: readers ignore temporary files.
             let _ = fs::remove_file(&temp);

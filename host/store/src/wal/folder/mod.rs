@@ -8,7 +8,6 @@
 //! The directory is created once, before the session registers. Nothing recreates its path: files are created
 //! through the handle, and no object key shares its prefix.
 
-mod buffer;
 mod peek;
 mod pool;
 mod read;
@@ -24,7 +23,7 @@ pub(super) use writer::FolderLog;
 /// Segment size, unless a single group is larger.
 const SEGMENT: u64 = if cfg!(test) { 1 << 20 } else { 8 << 20 };
 /// Group alignment, so that a write never touches a block that is already durable.
-const ALIGN: u64 = 4 << 10;
+const ALIGN: u64 = headwater_node_env::WriteBuffer::ALIGN as u64;
 /// Name of the end marker of a sealed WAL.
 const END: &str = "end";
 /// Name prefix of the segments that are ready for use.

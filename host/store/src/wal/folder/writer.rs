@@ -1,6 +1,5 @@
 //! Appends groups to the segments of a file WAL through an open directory handle.
 
-use super::buffer::WriteBuffer;
 use super::pool::SegmentPool;
 use super::segment::aligned;
 use super::{SEGMENT, name};
@@ -12,7 +11,7 @@ use crate::wal::log::Log;
 use crate::{Pinned, layout};
 use bytes::Bytes;
 use headwater_node_env::serial::{SerialExecutor, WaitMode};
-use headwater_node_env::{BoxFuture, DiskFile, Folder, fail_point_blocking, is_flush_failure};
+use headwater_node_env::{BoxFuture, DiskFile, Folder, WriteBuffer, fail_point_blocking, is_flush_failure};
 use headwater_node_metadata::{Session, WalSeq};
 use parking_lot::Mutex;
 use std::io;
@@ -24,6 +23,8 @@ use std::time::Duration;
 /// A cut waits this often and long for a spare that is being created.
 const CUT_ATTEMPTS: u32 = 20;
 const CUT_DELAY: Duration = Duration::from_millis(100);
+/// Larger groups take several writes.
+const WRITE_BYTES: usize = SEGMENT as usize / 8;
 
 /// A file WAL.
 pub(crate) struct FolderLog {
@@ -43,7 +44,6 @@ struct Shared {
     last: AtomicU64,
 }
 
-#[derive(Default)]
 struct State {
     current: Option<ActiveSegment>,
     buffer: WriteBuffer,
@@ -187,7 +187,7 @@ impl Shared {
             pool: SegmentPool::new(folder),
             path,
             sealed_path,
-            state: Mutex::default(),
+            state: Mutex::new(State { current: None, buffer: WriteBuffer::new(WRITE_BYTES) }),
             last: AtomicU64::new(0),
         }
     }
