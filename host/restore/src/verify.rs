@@ -12,6 +12,7 @@ use crate::scan::{Progress, RECHECK_DELAY, objects, wal};
 use anyhow::{Context, Result};
 use headwater_node_archive::{self as archive, current_cluster};
 use headwater_node_metadata::{ObjectKey, State};
+use headwater_node_protocol::time;
 use headwater_node_store::{Store, Stores, layout};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -138,6 +139,11 @@ async fn check_cluster(stores: &Stores, intact: &mut Intact, progress: Progress<
 /// Checks every state of a backup. Returns `None` if all have expired meanwhile.
 async fn check_backup(store: &Store, intact: &mut Intact, progress: Progress<'_>) -> Result<Option<Report>> {
     let history = History::read(store).await?;
+    // Whoever looks for a state to restore must not have to wait until all data has been read.
+    for manifest in history.states() {
+        progress(&format!("found the state of {}", time::format(manifest.time_ms())));
+    }
+
     let latest = match history::read_state(store, &history.latest).await? {
         Ok(state) => state,
         Err(_) if !history::is_kept(store, &history.latest).await? => return Ok(None),

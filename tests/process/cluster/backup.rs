@@ -123,12 +123,14 @@ fn a_deleted_stream_outlives_later_runs_and_a_wrong_clock() {
         let summary: Value = serde_json::from_str(&headwater(0, &back_up, &year_ahead).await?.0)?;
         ensure!(summary["keep_ms"] == 7 * 86_400_000 && summary["pruned_objects"] == 0, "{summary}");
 
-        let (listing, _) = headwater(0, &["verify", "--store", &store], &env).await?;
+        let (listing, progress) = headwater(0, &["verify", "--store", &store], &env).await?;
         let states =
             Vec::from_iter(listing.lines().filter_map(|line| line.strip_prefix("state ")?.split_once(": ")));
         let [(first, "1 stream"), (second, "0 streams"), (third, "0 streams")] = states[..] else {
             bail!("{listing}");
         };
+        let (before_checks, _) = progress.split_once("checking state").unwrap();
+        ensure!([first, second, third].iter().all(|time| before_checks.contains(time)), "{progress}");
 
         // On a cluster's own store, and before the first state, nothing happens.
         let data = source.dir().join("unused");
