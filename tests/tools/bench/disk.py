@@ -80,11 +80,6 @@ async def slow_flushes(settings: Settings) -> AsyncIterator[Row]:
             yield {"flush_ms": flush_ms, "connections": connections, **row}
 
 
-async def large_appends(settings: Settings) -> AsyncIterator[Row]:
-    """1 MiB appends from 8 connections."""
-    yield await compare(settings, "rate", partial(append_load, settings, 8, 64, 1024))
-
-
 async def paced_streams(settings: Settings) -> AsyncIterator[Row]:
     """Streams with one reader and ten small messages per second each."""
 

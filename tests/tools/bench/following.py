@@ -16,7 +16,7 @@ FOLLOWERS = {
 # For all streams together.
 TOKENS_PER_SECOND = {"typescript": 2000, "python": 1000}
 # By the number of streams.
-LIMITS = {"typescript": {100: 2.0, 1000: 1.25}, "python": {100: 2.0, 1000: 0.75}}
+LIMITS = {"typescript": {100: 1.5, 1000: 1.25}, "python": {100: 2.5, 1000: 0.75}}
 
 
 async def measure(settings: Settings, server: str, client: str, load: Load) -> Row:

@@ -29,6 +29,7 @@ import history
 import instructions
 import jobs
 import labels
+import large
 import lifetime
 import monitoring
 import policies
@@ -52,7 +53,8 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[LabelledRow]]] = {
     "batched-appends": batched.appends,
     "baseline": baseline.speed,
     "slow-flushes": disk.slow_flushes,
-    "large-appends": disk.large_appends,
+    "large-appends": large.appends,
+    "small-beside-large": large.small_beside_large,
     "chunked-appends": chunks.appends,
     "claim-bytes": claims.response_bytes,
     "paced-streams": disk.paced_streams,
@@ -66,6 +68,7 @@ BENCHMARKS: dict[str, Callable[[Settings], AsyncIterator[LabelledRow]]] = {
     "remote-readers": forwarding.readers,
     "relayed-tokens": relays.tokens,
     "cluster-chats": relays.chats,
+    "chat-scaling": relays.scaling,
     "idle-readers": footprint.idle_readers,
     "streams": footprint.streams,
     "replica": footprint.replica,

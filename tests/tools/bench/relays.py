@@ -79,3 +79,30 @@ async def chats(settings: Settings) -> AsyncIterator[Row]:
         }
 
     yield await beside_baseline(settings, 3, workload)
+
+
+async def scaling(settings: Settings) -> AsyncIterator[Row]:
+    """Each node's CPU time for a chat. `ratio` compares six nodes with three."""
+    streams = settings.streams or 5_000
+
+    async def run(size: int, connections: int) -> Row:
+        with Testbed() as testbed:
+            nodes = await testbed.cluster(settings.binary, size)
+            await asyncio.sleep(1)
+            await write(nodes, "closed", streams // 10, connections=connections)
+
+            flushes_before = await total(nodes, "raft_log_batches_total")
+            cpu_before = cpu_seconds(nodes)
+            row = await write(nodes, "closed", streams, connections=connections)
+            used = cpu_seconds(nodes) - cpu_before
+            flushes = await total(nodes, "raft_log_batches_total") - flushes_before
+        return {"cpu_us": 1e6 * used / streams / size, "flushes": flushes / streams / size, "rate": row["rate"]}
+
+    for connections in filter(settings.selects, (64, 512)):
+        runs: dict[str, list[Row]] = {"three": [], "six": []}
+        for _ in range(settings.repetitions(3)):
+            runs["three"].append(await run(3, connections))
+            runs["six"].append(await run(6, connections))
+
+        row = medians(runs)
+        yield {"connections": connections, "ratio": row["six_cpu_us"] / row["three_cpu_us"]} | row

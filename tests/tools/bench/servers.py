@@ -77,6 +77,10 @@ class Server(Child):
     def cpu_seconds(self) -> float:
         return cpu_seconds(self.process.pid)
 
+    def written_bytes(self) -> int:
+        """What the process has sent to the disk."""
+        return int(Path(f"/proc/{self.process.pid}/io").read_text().partition("\nwrite_bytes:")[2].split()[0])
+
     def memory(self, field: str = "VmRSS") -> int:
         status = Path(f"/proc/{self.process.pid}/status").read_text()
         return int(status.partition(f"{field}:")[2].split()[0]) * 1024
