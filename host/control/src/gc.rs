@@ -18,8 +18,9 @@ const INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) const GRACE_PERIOD: Duration = Duration::from_secs(60);
 /// Maximum objects per command.
 const BATCH_SIZE: usize = 500;
-/// Maximum objects in their grace period. Further ones wait for their turn.
-const MAX_WAITING: usize = 50_000;
+/// Maximum objects in their grace period. Further ones wait for their turn. Each large append has an object, so this
+/// also bounds the rate that retention can keep up with: about 1 GiB/s.
+const MAX_WAITING: usize = 150_000;
 
 /// The failures of the two parts of garbage collection on the leader.
 #[derive(Default)]

@@ -95,6 +95,8 @@ pub(crate) async fn delete_orphans(controller: &Controller, session: Session) ->
 
     store::delete_unfinished(main, session).await;
     let log = match view.retired(session) {
+        // This WAL has the only copy of some records, and may point to objects that nothing else refers to.
+        Some(ended) if view.keeps_log(ended) => return ended.unexplained,
         Some(ended) => delete_log(controller, main, &view, ended).await,
         // Without a record there is no proof that a WAL was replayed.
         None => true,
@@ -133,15 +135,11 @@ fn listed_up_to(view: &View, session: Session) -> Option<u64> {
     view.last_object(session)?.number.checked_sub(LATE_UPLOADS)
 }
 
-/// Deletes the remains of a recovered WAL, unless it holds the only copy of some records. Returns true if no
-/// work remains.
+/// Deletes the remains of a recovered WAL. Returns true if no work remains.
 async fn delete_log(controller: &Controller, main: &Pinned, view: &View, ended: &Retired) -> bool {
-    match view.keeps_log(ended) {
-        true => ended.unexplained,
-        false => match view.wal_store(ended.session) {
-            None => recover::delete_rest(main, ended.session, ended.wal).await,
-            Some(location) => delete_separate_log(controller, view, ended, location).await,
-        },
+    match view.wal_store(ended.session) {
+        None => recover::delete_rest(main, ended.session, ended.wal).await,
+        Some(location) => delete_separate_log(controller, view, ended, location).await,
     }
 }
 

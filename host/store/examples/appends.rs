@@ -45,6 +45,7 @@ async fn main() {
                     epoch: StreamEpoch(1),
                     start: Position(position),
                     bytes: payload.clone(),
+                    pointer: None,
                     eof: false,
                     meta: Bytes::new(),
                 };

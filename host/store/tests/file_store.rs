@@ -220,6 +220,7 @@ fn record(n: u64) -> Record {
         epoch: StreamEpoch(1),
         start: Position(n),
         bytes: Bytes::from_static(b"x"),
+        pointer: None,
         eof: false,
         meta: Bytes::new(),
     }

@@ -84,6 +84,7 @@ use registry::Registry;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+use write::large::Uploader;
 use write::schedule::CommitSignal;
 
 /// How long a commit waits for cluster time before using the local clock.
@@ -107,7 +108,8 @@ struct Inner {
     losses: Arc<Losses>,
     bookmarks: Arc<read::pages::Bookmarks>,
     wal: Wal,
-    keys: Keys,
+    keys: Arc<Keys>,
+    uploader: Option<Uploader>,
     session: Session,
     env: Env,
     settings: Settings,
@@ -168,6 +170,8 @@ impl Streams {
         let registry = Arc::new(Registry::new(signal.clone(), traffic::Table::new(flows)));
         let wal = Wal::spawn(stores.wal(), session, nonce, settings.wal.clone(), registry.clone());
         let counters = Arc::<Counters>::default();
+        let keys = Arc::new(Keys::new(session, nonce));
+        let orphans = OrphanCandidates::default();
 
         let inner = Arc::new(Inner {
             losses: Arc::new(Losses::new(log.clone(), &stores.main, counters.clone())),
@@ -179,7 +183,8 @@ impl Streams {
             cache,
             checkpoints: CheckpointReader::new(&stores.main),
             wal,
-            keys: Keys::new(session, nonce),
+            uploader: Uploader::new(&stores, &keys, &orphans, &settings),
+            keys,
             session,
             env,
             lease,
@@ -189,7 +194,7 @@ impl Streams {
             recoveries: Default::default(),
             next_unloadable_release: Mutex::default(),
             evictor: Evictor::default(),
-            orphans: OrphanCandidates::default(),
+            orphans,
             tails: TailBudget::new(settings.tail_bytes),
             memory: Budget::new(settings.uncommitted_bytes),
             commit_lock: Default::default(),

@@ -17,12 +17,13 @@ use crate::usage::Usage;
 use crate::write::append::{APPEND_LIMIT, Reservation};
 use crate::write::checkpoint::{RecordMeta, Writers};
 use crate::write::commit::MAX_RUNS;
+use crate::write::large::Upload;
 use crate::write::layers::Layers;
 use crate::write::tail::{Admission, Admitted, Tail};
 use crate::{Now, seconds};
 use bytes::Bytes;
 use headwater_node_env::{AbortOnPanic, Env, invariant};
-use headwater_node_metadata::{CloseReason, Expiry, Position, Stream, StreamEpoch, StreamId, View};
+use headwater_node_metadata::{CloseReason, Expiry, Position, Run, Stream, StreamEpoch, StreamId, View};
 use headwater_node_store::object::Times;
 use headwater_node_store::tail::{Tail as TailBytes, TailBudget};
 use headwater_node_store::{Record, Ticket, Wal};
@@ -129,6 +130,8 @@ struct Pending {
     eof: bool,
     meta: RecordMeta,
     at: Duration,
+    /// The object of a large append.
+    upload: Option<Arc<Upload>>,
     _memory: OwnedSemaphorePermit,
 }
 
@@ -165,8 +168,10 @@ pub(crate) struct UncommittedRun {
     pub start: Position,
     /// Where it ends.
     pub end: Position,
-    /// Its bytes.
+    /// Its bytes, unless they are stored already.
     pub bytes: Vec<Bytes>,
+    /// Where it is stored, if it is one large append.
+    pub stored: Option<Run>,
     /// When they were accepted.
     pub times: Times,
     /// If split by time, the monotonic time at which its span ends.
@@ -233,7 +238,7 @@ impl OpenStream {
     pub(crate) fn submit(
         &self,
         append: &Append,
-        reservation: Reservation,
+        reservation: Reservation<'_>,
         wal: &Wal,
         ledger: &Ledger,
         now: Now,
@@ -280,7 +285,7 @@ impl OpenStream {
         state: &mut State,
         admitted: Admitted,
         close_reason: Option<CloseReason>,
-        reservation: Reservation,
+        reservation: Reservation<'_>,
         wal: &Wal,
         now: Now,
     ) -> Ticket {
@@ -294,15 +299,18 @@ impl OpenStream {
         self.bytes.push(bytes.clone());
 
         let encoded = meta.to_bytes(state.close_reason);
-        let record = Record { stream: self.id, epoch: self.epoch, start, bytes, eof, meta: encoded };
-        state.pending.push_back(Pending {
-            end,
-            eof,
-            meta,
-            at: now.monotonic,
-            _memory: reservation.uncommitted,
-        });
-        let ticket = wal.submit(reservation.wal, record);
+        let record =
+            Record { stream: self.id, epoch: self.epoch, start, bytes, pointer: None, eof, meta: encoded };
+        let (ticket, upload) = match reservation.uploader {
+            Some(uploader) => {
+                let (ticket, upload) = uploader.submit(wal, reservation.wal, record, seconds(meta.time_ms));
+                (ticket, Some(upload))
+            }
+            None => (wal.submit(reservation.wal, record), None),
+        };
+
+        let at = now.monotonic;
+        state.pending.push_back(Pending { end, eof, meta, at, upload, _memory: reservation.uncommitted });
         std::mem::forget(guard);
         ticket
     }
@@ -311,7 +319,7 @@ impl OpenStream {
     /// and renewal.
     pub(crate) fn abandon(
         &self,
-        reservation: Reservation,
+        reservation: Reservation<'_>,
         wal: &Wal,
         now: Now,
         available_since: Duration,
@@ -382,7 +390,7 @@ impl OpenStream {
     }
 
     /// Returns up to about `limit` durable, uncommitted bytes, split at record boundaries into runs of about
-    /// `run_bytes`. With `by_time`, a run also spans at most [`COMMIT_SPAN`].
+    /// `run_bytes`. With `by_time`, a run also spans at most [`COMMIT_SPAN`]. A stored record is a run of its own.
     pub(crate) fn uncommitted(&self, run_bytes: u64, limit: u64, by_time: bool) -> Option<Uncommitted> {
         let state = self.state.lock();
         let start = self.published.borrow().committed;
@@ -398,13 +406,15 @@ impl OpenStream {
             let fits = |run: &UncommittedRun| {
                 pending.end.0 - run.start.0 <= run_bytes && run.due.is_none_or(|due| pending.at <= due)
             };
-            if !runs.last().is_some_and(fits) {
+            let stored = pending.upload.as_ref().and_then(|upload| upload.run());
+            if stored.is_some() || !runs.last().is_some_and(|run| run.stored.is_none() && fits(run)) {
                 let times = Times::new(from);
                 let due = by_time.then_some(pending.at + COMMIT_SPAN);
                 runs.push(UncommittedRun {
                     start: from,
                     end: from,
                     bytes: Vec::new(),
+                    stored,
                     times,
                     due,
                     eof: false,
@@ -423,7 +433,7 @@ impl OpenStream {
             return None;
         }
 
-        for run in &mut runs {
+        for run in runs.iter_mut().filter(|run| run.stored.is_none()) {
             run.bytes = self.bytes.read(run.start, run.end).expect("uncommitted bytes stay in memory");
         }
         Some(Uncommitted { runs, writers: (writers != state.base).then_some(writers) })

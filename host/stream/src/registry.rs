@@ -190,7 +190,7 @@ impl headwater_node_store::Sink for Registry {
             if stream.epoch == record.epoch {
                 stream.record_durable(record.end(), record.eof);
                 self.mark_dirty(&stream);
-                stream.usage.appended(record.bytes.len() as u64);
+                stream.usage.appended(record.appended());
                 self.ahead.insert(&stream);
                 bytes += record.size() as u64;
             }

@@ -2,6 +2,7 @@
 //! in order, and nothing is served before it is durable.
 
 use anyhow::{Result, ensure};
+use futures_util::future::try_join_all;
 use headwater_harness::load::{Load, Shape};
 use headwater_harness::node::Ended;
 use headwater_harness::s3::{Effect, Rule};
@@ -221,4 +222,52 @@ fn a_missing_permission_or_bucket_fails_startup() {
 async fn epochs(cluster: &Cluster) -> Result<Vec<serde_json::Value>> {
     let nodes = cluster.node(1).admin().nodes().await?;
     Ok(nodes.into_iter().map(|node| node["epoch"].clone()).collect())
+}
+
+/// Concurrent ones bypass the page cache. The sizes are on both sides of the threshold and of a block's boundary.
+#[test]
+fn large_appends_survive_a_kill_before_and_after_their_commit() {
+    const SIZES: [usize; 4] = [512 << 10, (512 << 10) - 1, (1 << 20) + 1, (3 << 20) - 128];
+
+    run(async {
+        let cluster = builder(Store::File).nodes(1).start().await?;
+        let (client, node) = (cluster.client(), cluster.node(1));
+        let url = |writer: u8| node.url(&format!("/large/{writer}"));
+        let bodies = |writer: u8| SIZES.map(|len| Vec::from_iter((writer..251).cycle().take(len)));
+        let write = async |writer| {
+            for body in bodies(writer) {
+                client.append(url(writer), body).await?;
+            }
+            anyhow::Ok(())
+        };
+
+        try_join_all((0..4).map(|writer| client.create(url(writer)))).await?;
+        try_join_all((0..4).map(write)).await?;
+        let was_written_once = async || {
+            let in_wal = node.admin().metric("headwater_wal_bytes_total").await?;
+            ensure!(in_wal < (5 * SIZES[1]) as f64, "the WAL has {in_wal} bytes");
+            anyhow::Ok(())
+        };
+        was_written_once().await?;
+        node.restart_hard().await?;
+        node.wait_ready().await?;
+
+        try_join_all((0..4).map(write)).await?;
+        was_written_once().await?;
+        eventually("the release of the streams", || async {
+            ensure!(node.admin().metric("headwater_open_streams").await? == 0.0);
+            Ok(())
+        })
+        .await?;
+        node.restart_hard().await?;
+        node.wait_ready().await?;
+
+        for writer in 0..4 {
+            ensure!(
+                client.read_all(&url(writer)).await? == bodies(writer).concat().repeat(2),
+                "writer {writer}"
+            );
+        }
+        Ok(())
+    });
 }

@@ -13,6 +13,7 @@ mod drift;
 mod executor;
 mod fleet;
 pub mod issuer;
+mod leaks;
 mod node_fault;
 mod nodes;
 mod old_versions;
@@ -110,6 +111,8 @@ pub struct Cluster {
     pub zones: BTreeMap<u64, char>,
     /// Whether the containers started from now on have `--single`, instead of `--auto-restore` alone.
     pub is_single: bool,
+    /// Whether the nodes started from now on treat half of all appends as large, and so write them once on a directory.
+    pub has_large_appends: bool,
     /// The secrets in the variables of the nodes started from now on.
     pub secrets: Variables,
     dns: dns::Answers,
@@ -181,6 +184,7 @@ impl Cluster {
             wal_store_latency: Duration::ZERO,
             zones: BTreeMap::new(),
             is_single: false,
+            has_large_appends: false,
             secrets: Variables::default(),
             dns: Arc::default(),
             wal_stores: wal_store::WalStores::default(),
@@ -297,6 +301,9 @@ impl Cluster {
         let process = Process::new(env.entropy.u64(), move || world.kill(&aborted));
         // A cache of a few pages and frequent flushes, so that every test reads its metadata from the disk.
         arm(&process, "raft.engine.tiny", "error");
+        if self.has_large_appends {
+            arm(&process, "stream.append.often_large", "error");
+        }
         for (name, action) in self.pending_fail_points.lock().unwrap().remove(&node).unwrap_or_default() {
             arm(&process, &name, &action);
         }

@@ -135,6 +135,7 @@ impl Simulation {
         load.progress(4).await?;
         load.verify_at(&client, self.hosts.map(|host| (host.node, client_url(host.machine))).into()).await?;
         ensure!(self.cluster.running().len() == 3, "a node of the restored cluster exited");
+        self.cluster.expect_no_leak().await?;
         self.cluster.assert_converged().await;
         Ok(())
     }

@@ -40,6 +40,11 @@ fn finds_an_acknowledgement_before_the_wal_file_is_synced() {
 }
 
 #[test]
+fn finds_a_pointer_to_an_object_that_is_not_stored() {
+    assert_found(CHAOS, "bug.skip_upload", Wal::Files, 2, "424 Failed Dependency");
+}
+
+#[test]
 fn finds_a_skipped_seal_of_the_object_wal() {
     assert_found(CHAOS, "bug.skip_seal", Wal::Objects, 3, LOST_APPEND);
 }

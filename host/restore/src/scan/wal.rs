@@ -6,6 +6,7 @@ use futures_util::TryStreamExt;
 use headwater_node_metadata::{
     NodeId, Session, State, StreamEpoch, StreamId, View, WalFormat, WalSeq, WalStore,
 };
+use headwater_node_store::object::ReadError;
 use headwater_node_store::recover::{self, Replayed};
 use headwater_node_store::wal::seal::{SealedLog, Sealer, is_lost};
 use headwater_node_store::wal::{peek, reaches};
@@ -161,12 +162,10 @@ impl PendingWal {
         let mut groups = recover::replay(store, &range);
         let mut first_loss = None;
         while let Some(group) = self.timeout(store, groups.try_next()).await?? {
-            replay.push(&group)?;
-            if let (Replayed::Damaged { seq, object, reason, .. }, None) = (group, &first_loss) {
-                let damage = match self.format {
-                    WalFormat::Objects => Damage { object, ..self.damage(&reason) },
-                    WalFormat::Files => self.damage(&format!("group {seq}: {reason}")),
-                };
+            let lost_append = self.timeout(store, replay.push(store, &group)).await??;
+            if first_loss.is_none()
+                && let Some(damage) = self.damage_in(group, lost_append)
+            {
                 if is_stale().await? {
                     return Ok(Err(damage));
                 }
@@ -182,6 +181,18 @@ impl PendingWal {
             return Ok(Ok(tails));
         }
         Ok(Err(Damage { streams, ..first_loss.unwrap_or_else(|| self.damage("records are missing")) }))
+    }
+
+    /// The damage to a group, or else to the object of a large append that it points to.
+    fn damage_in(&self, group: Replayed, lost_append: Option<ReadError>) -> Option<Damage> {
+        let Replayed::Damaged { seq, object, reason, .. } = group else {
+            let loss = lost_append?;
+            return Some(Damage { object: loss.object().to_owned(), ..self.damage(loss.reason()) });
+        };
+        Some(match self.format {
+            WalFormat::Objects => Damage { object, ..self.damage(&reason) },
+            WalFormat::Files => self.damage(&format!("group {seq}: {reason}")),
+        })
     }
 
     /// Damage that affects no known stream.

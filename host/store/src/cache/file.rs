@@ -9,7 +9,7 @@ use crate::layout;
 use crate::object::Index;
 use crate::object::format::BODY_OFFSET;
 use bytes::Bytes;
-use headwater_node_env::{add, count};
+use headwater_node_env::{Env, add, count};
 use headwater_node_metadata::ObjectKey;
 use object_store::{GetResultPayload, ObjectStoreExt};
 use parking_lot::Mutex;
@@ -21,6 +21,8 @@ pub(super) const CHUNK_SIZE: u64 = 256 << 10;
 /// Most file descriptors are set aside for connections.
 const MAX_OPEN_FILES: usize = 32;
 const MAX_IDLE_BUFFERS: usize = 4;
+/// Enough for the index of an object with a single run of 8 MiB.
+const SHORT_INDEX_BYTES: usize = 1 << 10;
 
 /// The descriptors and buffers that a node's readers share.
 pub(super) struct FilePool {
@@ -71,14 +73,26 @@ impl OpenObject {
         let descriptor = cache.inner.files.descriptors.clone().try_acquire_owned().ok()?;
         let store = &cache.inner.store;
         count(&store.counters().gets);
-        let GetResultPayload::File(file, _) = store.objects().get(&layout::data(key)).await.ok()?.payload
-        else {
-            return None;
+        let object = store.objects().get(&layout::data(key)).await.ok()?;
+        let GetResultPayload::File(file, _) = object.payload else { return None };
+        let file = Arc::new(file);
+
+        let index = match read_short_index(store.env(), &file, object.meta.size).await {
+            Some(index) => Arc::new(index),
+            None => {
+                let cache = cache.clone();
+                Task::spawn(async move { cache.index(key).await }).join().await.ok()?
+            }
         };
-        let cache = cache.clone();
-        let index = Task::spawn(async move { cache.index(key).await }).join().await.ok()?;
-        Some(OpenObject { key, file: Arc::new(file), index, _descriptor: descriptor })
+        Some(OpenObject { key, file, index, _descriptor: descriptor })
     }
+}
+
+/// Saves a store request for each large append, which has an object of its own.
+async fn read_short_index(env: &Env, file: &Arc<File>, size: u64) -> Option<Index> {
+    let suffix = vec![0; SHORT_INDEX_BYTES];
+    let suffix = env.read_file_at(file, size.checked_sub(SHORT_INDEX_BYTES as u64)?, suffix).await.ok()?;
+    Index::decode(&suffix).ok()
 }
 
 /// Returns to its pool on drop.

@@ -17,17 +17,23 @@ pub(crate) enum Version {
     V1 = 1,
     /// CRC-64/NVME, padded with zeros. Only for WAL records.
     V2 = 2,
+    /// Like version 2, for a WAL group in which a record points to a data object. Needs cluster version 23.
+    V3 = 3,
 }
 
 impl Version {
     /// The version of a header that [`Header::decode`] accepts.
     pub(crate) fn of(header: &[u8]) -> Version {
-        if u16_at(header, 8) == Version::V2 as u16 { Version::V2 } else { Version::V1 }
+        match u16_at(header, 8) {
+            3 => Version::V3,
+            2 => Version::V2,
+            _ => Version::V1,
+        }
     }
 
     /// The newest version for a stored kind, which may be unknown.
     fn newest(kind: u16) -> Version {
-        if kind == Kind::Records as u16 { Version::V2 } else { Version::V1 }
+        if kind == Kind::Records as u16 { Version::V3 } else { Version::V1 }
     }
 
     pub(crate) fn digest(self, parts: &[Bytes]) -> [u8; 32] {
@@ -81,11 +87,11 @@ pub(crate) fn digest(parts: &[Bytes]) -> [u8; 32] {
 }
 
 impl Header {
-    /// Encodes the header in the newest version for its kind.
-    pub(crate) fn encode(&self) -> [u8; LEN] {
+    /// Encodes the header.
+    pub(crate) fn encode(&self, version: Version) -> [u8; LEN] {
         let mut out = [0; LEN];
         out[0..8].copy_from_slice(MAGIC);
-        out[8..10].copy_from_slice(&(Version::newest(self.kind as u16) as u16).to_le_bytes());
+        out[8..10].copy_from_slice(&(version as u16).to_le_bytes());
         out[10..12].copy_from_slice(&(self.kind as u16).to_le_bytes());
         out[16..24].copy_from_slice(&self.session.node.0.to_le_bytes());
         out[24..32].copy_from_slice(&self.session.epoch.0.to_le_bytes());
@@ -227,12 +233,12 @@ mod tests {
     proptest! {
         #[test]
         fn round_trip(header in header()) {
-            prop_assert_eq!(Header::decode(&header.encode()), Ok(header));
+            prop_assert_eq!(Header::decode(&header.encode(Version::V1)), Ok(header));
         }
 
         #[test]
         fn flipped_bit_is_detected(header in header(), at in 0..LEN * 8) {
-            let mut bytes = header.encode();
+            let mut bytes = header.encode(Version::V1);
             bytes[at / 8] ^= 1 << (at % 8);
             prop_assert!(Header::decode(&bytes).is_err());
         }

@@ -47,6 +47,22 @@ pub enum ReadError {
 }
 
 impl ReadError {
+    /// The object's path.
+    pub fn object(&self) -> &str {
+        let (ReadError::Gone { object, .. }
+        | ReadError::Damaged { object, .. }
+        | ReadError::Unavailable { object, .. }) = self;
+        object
+    }
+
+    /// The cause, without the path.
+    pub fn reason(&self) -> &str {
+        match self {
+            ReadError::Gone { .. } => "object not found",
+            ReadError::Damaged { reason, .. } | ReadError::Unavailable { reason, .. } => reason,
+        }
+    }
+
     /// Whether the store reports the bytes as missing or corrupt.
     pub fn is_loss(&self) -> bool {
         matches!(self, ReadError::Gone { .. } | ReadError::Damaged { .. })

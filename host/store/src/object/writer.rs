@@ -4,7 +4,7 @@ use super::format::{self, BODY_OFFSET, Entry, Index};
 use super::times::{self, Times};
 use crate::Store;
 use crate::format::checksum::{crc32c, crc32c_append};
-use crate::format::header::{self, Header, Kind};
+use crate::format::header::{self, Header, Kind, Version};
 use crate::layout;
 use crate::request::create::Created;
 use bytes::Bytes;
@@ -132,7 +132,11 @@ impl Writer {
 
     /// Completes the object under the next key.
     pub fn finish(self, keys: &Keys) -> Object {
-        let key = keys.next();
+        self.finish_as(keys.next(), keys.nonce())
+    }
+
+    /// Completes the object under a key that the process with this nonce has allocated.
+    pub fn finish_as(self, key: ObjectKey, nonce: u128) -> Object {
         let mut parts = Vec::with_capacity(self.pieces.len() * 2 + 2);
         let mut offset = BODY_OFFSET;
         let mut runs = Vec::with_capacity(self.pieces.len());
@@ -181,14 +185,14 @@ impl Writer {
         let header = Header {
             kind: Kind::Data,
             session: key.session,
-            nonce: keys.nonce(),
+            nonce,
             seq: key.number,
             durable: 0,
             count: runs.len() as u32,
             body: total(&parts),
             digest: header::digest(&parts[parts.len() - 1..]),
         };
-        parts.insert(0, Bytes::copy_from_slice(&header.encode()));
+        parts.insert(0, Bytes::copy_from_slice(&header.encode(Version::V1)));
         Object { key, runs, parts }
     }
 }
@@ -222,4 +226,10 @@ pub async fn put(store: &Store, object: &Object) -> Result<(), PutError> {
         Ok(Created::Taken(_)) => Err(PutError::Foreign { object }),
         Err(reason) => Err(PutError::Failed { object, reason }),
     }
+}
+
+/// Like [`put`], with a single request. Returns whether the object is known to be stored.
+pub async fn try_put(store: &Store, object: &Object) -> bool {
+    let created = store.create_once(&layout::data(object.key), &object.parts).await;
+    matches!(created, Ok(Created::Stored))
 }

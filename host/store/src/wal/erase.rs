@@ -6,6 +6,10 @@ use super::{Wal, WalError};
 use crate::Pinned;
 use headwater_node_metadata::WalSeq;
 use std::io;
+use std::time::Duration;
+
+/// How often a cut looks whether an upload has ended.
+const UPLOAD_POLL: Duration = Duration::from_millis(5);
 
 /// The latest cut of a WAL.
 #[derive(Clone, Copy, Default)]
@@ -43,6 +47,11 @@ pub async fn cut_wal(wal: &Wal) -> Result<WalSeq, CutError> {
         wal.write_group().await?;
         if is_last {
             break;
+        }
+
+        let is_ready = shared.queue.lock().records.has_ready();
+        if !is_ready {
+            shared.clock.sleep(UPLOAD_POLL).await;
         }
     }
 

@@ -51,8 +51,15 @@ impl Fixture {
         let stream = StreamId(stream);
         let epoch = StreamEpoch(1);
         let start = Position(start);
-        let record =
-            Record { stream, epoch, start, bytes: vec![0; len].into(), eof: false, meta: Bytes::new() };
+        let record = Record {
+            stream,
+            epoch,
+            start,
+            bytes: vec![0; len].into(),
+            pointer: None,
+            eof: false,
+            meta: Bytes::new(),
+        };
         self.wal.submit(self.wal.try_reserve(record.size()).expect("memory"), record)
     }
 

@@ -145,7 +145,7 @@ impl Flusher {
         if self.pending.len() >= self.max_in_flight {
             return Step::Wait(None);
         }
-        if idle {
+        if !queue.records.has_ready() && queue.proof_waiters.is_empty() {
             queue.wake_at = Some(0);
             return Step::Wait(None);
         }
@@ -185,7 +185,9 @@ impl Flusher {
         let hedges = self.shared.log.hedges();
         self.pacer.started(started, hedges - self.hedges);
         self.hedges = hedges;
-        self.single_groups = if records.len() == 1 { self.single_groups + 1 } else { 0 };
+        // Pointers come singly however many writers there are.
+        let is_single = matches!(&records[..], [record] if record.pointer.is_none());
+        self.single_groups = if is_single { self.single_groups + 1 } else { 0 };
         self.newest_len = records.len();
 
         let records = Arc::new(records);
@@ -284,6 +286,7 @@ impl Flusher {
                 "WAL group {seq} has become durable in place of {expected}"
             );
             self.shared.sink.durable(seq, &upload.records);
+            let bytes = upload.records.iter().map(Record::appended).sum();
             self.shared.ledger.lock().push_back(Durable { seq, bytes, extents: upload.extents.clone() });
             self.shared.durable.store(seq.0 + 1, Ordering::Release);
 

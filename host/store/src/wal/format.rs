@@ -2,20 +2,27 @@
 //!
 //! An object holds a header, the extents of the previous object (which identify the affected streams if that
 //! one is damaged), and the records. Each record checksum covers the session, sequence number and record
-//! index, so stale bytes cannot pass as a record.
+//! index, so stale bytes cannot pass as a record. A record has either its bytes or a pointer to them.
 
 use super::{Extent, Record};
 use crate::format::checksum::{crc32c, crc32c_append};
 use crate::format::header::{self, Header, Kind, Version, u32_at, u64_at};
 use crate::format::version::UnsupportedVersion;
 use bytes::{BufMut, Bytes, BytesMut};
-use headwater_node_metadata::{Epoch, NodeId, Position, Session, StreamEpoch, StreamId, WalSeq};
+use headwater_node_metadata::{
+    Epoch, NodeId, ObjectKey, Position, Run, Session, StreamEpoch, StreamId, WalSeq,
+};
+use std::borrow::Cow;
 
 /// Fixed part of a record: checksum, stream, epoch, start, lengths, flags.
 const RECORD: usize = 40;
 /// An extent: stream, epoch, end, flags.
 const EXTENT: usize = 28;
+/// A pointer: object number, offset, end, checksum.
+const POINTER: usize = 28;
 const EOF: u32 = 1;
+/// The record's payload is a pointer.
+const HAS_POINTER: u32 = 2;
 /// Payloads of at least this size are referenced instead of copied.
 const ZERO_COPY_THRESHOLD: usize = 16 << 10;
 
@@ -89,11 +96,12 @@ pub(crate) fn encode(
 
     for (index, record) in records.iter().enumerate() {
         let at = buffer.len();
-        buffer.extend_from_slice(&fixed_part(record));
+        let payload = payload(record);
+        buffer.extend_from_slice(&fixed_part(record, payload.len()));
         buffer.extend_from_slice(&record.meta);
-        let is_copied = record.bytes.len() < ZERO_COPY_THRESHOLD;
+        let is_copied = payload.len() < ZERO_COPY_THRESHOLD;
         if is_copied {
-            buffer.extend_from_slice(&record.bytes);
+            buffer.extend_from_slice(&payload);
         }
 
         let crc = crc32c_append(checksum_seed(session, seq, index), &buffer[at + 4..]);
@@ -108,24 +116,48 @@ pub(crate) fn encode(
 
     let body = parts.iter().map(|part| part.len() as u64).sum();
     let count = records.len() as u32;
-    let digest = Version::V2.digest(&parts);
+    // A build that knows no pointers must not take one for a record's bytes.
+    let has_pointers = records.iter().any(|record| record.pointer.is_some());
+    let version = if has_pointers { Version::V3 } else { Version::V2 };
+    let digest = version.digest(&parts);
     let header =
         Header { kind: Kind::Records, session, nonce, seq: seq.0, durable: durable.0, count, body, digest };
-    parts[0] = Bytes::copy_from_slice(&header.encode());
+    parts[0] = Bytes::copy_from_slice(&header.encode(version));
     parts
 }
 
+/// The bytes of a record, or its encoded pointer.
+fn payload(record: &Record) -> Cow<'_, [u8]> {
+    let Some(run) = &record.pointer else { return Cow::Borrowed(&record.bytes) };
+
+    let mut pointer = Vec::with_capacity(POINTER);
+    pointer.put_u64_le(run.object.number);
+    pointer.put_u64_le(run.offset);
+    pointer.put_u64_le(run.end.0);
+    pointer.put_u32_le(run.crc);
+    Cow::Owned(pointer)
+}
+
+fn decode_pointer(session: Session, start: Position, pointer: &[u8]) -> Option<Run> {
+    let pointer: &[u8; POINTER] = pointer.as_array()?;
+    let object = ObjectKey { session, number: u64_at(pointer, 0) };
+    let end = Position(u64_at(pointer, 16));
+    let run = Run { start, end, object, offset: u64_at(pointer, 8), crc: u32_at(pointer, 24), written: 0 };
+    (start < end).then_some(run)
+}
+
 /// The fixed part of a record, without its checksum.
-fn fixed_part(record: &Record) -> [u8; RECORD] {
+fn fixed_part(record: &Record, payload_len: usize) -> [u8; RECORD] {
     let mut fixed = [0; RECORD];
     fixed[4..12].copy_from_slice(&record.stream.0.to_le_bytes());
     fixed[12..20].copy_from_slice(&record.epoch.0.to_le_bytes());
     fixed[20..28].copy_from_slice(&record.start.0.to_le_bytes());
     // Lengths are bounded by the options of the log, far below 4 GiB.
-    fixed[28..32].copy_from_slice(&(record.bytes.len() as u32).to_le_bytes());
+    fixed[28..32].copy_from_slice(&(payload_len as u32).to_le_bytes());
     fixed[32..36].copy_from_slice(&(record.meta.len() as u32).to_le_bytes());
-    let flags = if record.eof { EOF } else { 0 };
-    fixed[36..].copy_from_slice(&flags.to_le_bytes());
+    let eof = if record.eof { EOF } else { 0 };
+    let has_pointer = if record.pointer.is_some() { HAS_POINTER } else { 0 };
+    fixed[36..].copy_from_slice(&(eof | has_pointer).to_le_bytes());
     fixed
 }
 
@@ -139,7 +171,7 @@ pub(crate) fn encode_seal(session: Session, nonce: u128, seq: WalSeq, by: Sessio
     let seq = seq.0;
     let len = body.len() as u64;
     let header = Header { kind: Kind::Seal, session, nonce, seq, durable: seq, count: 0, body: len, digest };
-    vec![Bytes::copy_from_slice(&header.encode()), body]
+    vec![Bytes::copy_from_slice(&header.encode(Version::V1)), body]
 }
 
 /// Decodes the object `seq` of a session.
@@ -254,20 +286,28 @@ fn take_records(session: Session, seq: WalSeq, body: &Bytes, count: u32) -> (Vec
         let crc = crc32c_append(checksum_seed(session, seq, index as usize), &body[at + 4..end]);
         // Skip a corrupt record. If its lengths are intact, the next one is still found.
         if crc == u32_at(fixed, 0) {
-            records.push(Record {
-                stream: StreamId(u64_at(fixed, 4)),
-                epoch: StreamEpoch(u64_at(fixed, 12)),
-                start: Position(u64_at(fixed, 20)),
-                bytes: body.slice(middle..end),
-                eof: u32_at(fixed, 36) & EOF != 0,
-                meta: body.slice(at + RECORD..middle),
-            });
+            let meta = body.slice(at + RECORD..middle);
+            records.extend(decode_record(session, fixed, meta, body.slice(middle..end)));
         }
         at = end;
     }
 
     let lost = count - records.len() as u32;
     (records, lost)
+}
+
+fn decode_record(session: Session, fixed: &[u8; RECORD], meta: Bytes, payload: Bytes) -> Option<Record> {
+    let start = Position(u64_at(fixed, 20));
+    let flags = u32_at(fixed, 36);
+    let (bytes, pointer) = if flags & HAS_POINTER == 0 {
+        (payload, None)
+    } else {
+        (Bytes::new(), Some(Box::new(decode_pointer(session, start, &payload)?)))
+    };
+
+    let stream = StreamId(u64_at(fixed, 4));
+    let epoch = StreamEpoch(u64_at(fixed, 12));
+    Some(Record { stream, epoch, start, bytes, pointer, eof: flags & EOF != 0, meta })
 }
 
 #[cfg(test)]

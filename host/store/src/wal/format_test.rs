@@ -15,14 +15,25 @@ fn record() -> impl Strategy<Value = Record> {
             epoch: StreamEpoch(epoch),
             start: Position(u64::from(start)),
             bytes,
+            pointer: None,
             eof,
             meta,
         },
     )
 }
 
+fn pointer() -> impl Strategy<Value = Record> {
+    (record(), any::<(u64, u64, u32)>(), 1..u64::from(u32::MAX)).prop_map(
+        |(record, (number, offset, crc), len)| {
+            let (start, object) = (record.start, ObjectKey { session: SESSION, number });
+            let run = Run { start, end: Position(start.0 + len), object, offset, crc, written: 0 };
+            Record { bytes: Bytes::new(), pointer: Some(Box::new(run)), ..record }
+        },
+    )
+}
+
 fn records() -> impl Strategy<Value = Vec<Record>> {
-    proptest::collection::vec(record(), 0..6)
+    proptest::collection::vec(prop_oneof![5 => record(), 1 => pointer()], 0..6)
 }
 
 /// An object in either format.
@@ -43,6 +54,13 @@ proptest! {
         prop_assert_eq!(durable_before(SESSION, WalSeq(seq), &object), WalSeq(durable));
         let decoded = decode(SESSION, WalSeq(seq), &object);
         prop_assert_eq!(decoded, Ok(Decoded::Records { nonce, before, records }));
+    }
+
+    #[test]
+    fn only_a_group_with_a_pointer_stops_earlier_builds(records in records()) {
+        let object = join(&encode(SESSION, 7, WalSeq(1), WalSeq(0), None, &records));
+        let has_pointer = records.iter().any(|record| record.pointer.is_some());
+        prop_assert_eq!(Version::of(&object), if has_pointer { Version::V3 } else { Version::V2 });
     }
 
     #[test]
@@ -72,7 +90,7 @@ proptest! {
         let body = garbage.len() as u64;
         let (seq, count) = (1, u32::MAX);
         let header = Header { kind, session: SESSION, nonce: 0, seq, durable: 0, count, body, digest };
-        let mut object = header.encode().to_vec();
+        let mut object = header.encode(version).to_vec();
         object.append(&mut garbage);
         let _ = decode(SESSION, WalSeq(1), &object.into());
     }
@@ -94,6 +112,7 @@ fn moved_record_fails_its_checksum() {
         epoch: StreamEpoch(1),
         start: Position(0),
         bytes: Bytes::from_static(b"abc"),
+        pointer: None,
         eof: false,
         meta: Bytes::new(),
     };

@@ -6,7 +6,7 @@
 //! after a seal is ever acknowledged.
 //!
 //! `writer` is the handle and `flusher` its task, and `queue` orders the records between them. `pacer` decides
-//! when a group starts.
+//! when a group starts. A large record can be stored in a data object first, and is then logged as a pointer.
 //! `objects` and `folder` are the backends behind the trait in
 //! `log`. `format` encodes groups, and `seal` fences a WAL. `anchor` detects a store that went back in time.
 //! `erase` removes what trimming leaves behind.
@@ -31,7 +31,7 @@ pub use peek::peek;
 pub use writer::{Permit, Ticket, Wal};
 
 use bytes::Bytes;
-use headwater_node_metadata::{Position, StreamEpoch, StreamId, WalSeq};
+use headwater_node_metadata::{Position, Run, StreamEpoch, StreamId, WalSeq};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,6 +50,8 @@ pub struct Record {
     pub start: Position,
     /// The bytes as readers get them. May be empty.
     pub bytes: Bytes,
+    /// Where the bytes are stored instead, in a data object of the session. It has no timestamp.
+    pub pointer: Option<Box<Run>>,
     /// The stream is closed for appends after these bytes.
     pub eof: bool,
     /// Opaque to the store: producer, sequence, time.
@@ -57,14 +59,19 @@ pub struct Record {
 }
 
 impl Record {
+    /// The number of bytes that it appends.
+    pub fn appended(&self) -> u64 {
+        self.pointer.as_ref().map_or(self.bytes.len() as u64, |run| run.bytes())
+    }
+
     /// Position after the last byte.
     pub fn end(&self) -> Position {
-        Position(self.start.0 + self.bytes.len() as u64)
+        Position(self.start.0 + self.appended())
     }
 
     /// Bytes to reserve for it.
     pub fn size(&self) -> usize {
-        self.bytes.len() + self.meta.len() + 64
+        self.appended() as usize + self.meta.len() + 64
     }
 }
 

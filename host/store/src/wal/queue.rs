@@ -1,11 +1,13 @@
 //! The records that wait for a group, and the order in which they leave. Pure.
 //!
-//! Small records overtake the large ones of other streams. The records of one stream keep their order.
+//! Small records overtake the large ones of other streams. The records of one stream keep their order. A record
+//! whose bytes are being uploaded holds back the other large ones.
 
 use super::Record;
 use super::writer::{Permit, Responder};
 use crate::memory::budget::SMALL;
-use headwater_node_metadata::StreamId;
+use bytes::Bytes;
+use headwater_node_metadata::{Run, StreamId};
 use std::collections::{BTreeMap, VecDeque};
 
 /// A queued record.
@@ -13,6 +15,8 @@ pub(super) struct QueuedRecord {
     pub record: Record,
     pub responder: Responder,
     pub permit: Permit,
+    /// Its bytes are on their way into a data object.
+    pub is_uploading: bool,
 }
 
 /// The queued records.
@@ -50,8 +54,9 @@ impl Lane {
     }
 
     fn pop_if(&mut self, is_wanted: impl FnOnce(u64, usize) -> bool) -> Option<(u64, QueuedRecord)> {
-        let popped =
-            self.records.pop_front_if(|(number, queued)| is_wanted(*number, queued.record.size()))?;
+        let popped = self.records.pop_front_if(|(number, queued)| {
+            !queued.is_uploading && is_wanted(*number, queued.record.size())
+        })?;
         self.bytes -= popped.1.record.size();
         Some(popped)
     }
@@ -60,6 +65,11 @@ impl Lane {
 impl Lanes {
     pub(crate) fn is_empty(&self) -> bool {
         self.fast.is_empty() && self.slow.is_empty()
+    }
+
+    /// Whether a group would have a record.
+    pub(crate) fn has_ready(&self) -> bool {
+        !self.fast.is_empty() || self.slow.records.front().is_some_and(|(_, queued)| !queued.is_uploading)
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -74,7 +84,7 @@ impl Lanes {
     pub(crate) fn push(&mut self, queued: QueuedRecord) {
         let stream = queued.record.stream;
         let size = queued.record.size();
-        let lane = if size > SMALL || self.slow_streams.contains_key(&stream) {
+        let lane = if size > SMALL || queued.is_uploading || self.slow_streams.contains_key(&stream) {
             self.slow_streams.insert(stream, self.submitted);
             &mut self.slow
         } else {
@@ -84,6 +94,21 @@ impl Lanes {
         lane.bytes += size;
         lane.records.push_back((self.submitted, queued));
         self.submitted += 1;
+    }
+
+    /// Lets a record leave once its upload has ended: as a pointer to `stored`, or else with its bytes.
+    pub(crate) fn end_upload(&mut self, number: u64, stored: Option<Run>) {
+        // The queue of a WAL that has ended is empty.
+        let Ok(index) = self.slow.records.binary_search_by_key(&number, |(number, _)| *number) else {
+            return;
+        };
+        let (_, queued) = &mut self.slow.records[index];
+
+        queued.is_uploading = false;
+        if let Some(run) = stored {
+            queued.record.bytes = Bytes::new();
+            queued.record.pointer = Some(Box::new(run));
+        }
     }
 
     /// Takes a group of up to `limit` bytes. Its first record may exceed that, and so may an overdue large one.

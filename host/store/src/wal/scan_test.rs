@@ -30,6 +30,7 @@ async fn write(store: &Store, numbers: Range<u64>, size: usize) {
             epoch: StreamEpoch(1),
             start: Position(0),
             bytes: vec![0; size].into(),
+            pointer: None,
             eof: false,
             meta: Default::default(),
         };

@@ -43,6 +43,7 @@ fn record(stream: u64, start: u64, text: &str) -> Record {
         epoch: StreamEpoch(1),
         start: Position(start),
         bytes: Bytes::copy_from_slice(text.as_bytes()),
+        pointer: None,
         eof: false,
         meta: Bytes::from_static(b"meta"),
     }
@@ -736,7 +737,7 @@ async fn assert_seal_rejects_version(store: &Store) {
     let result = seal(store, N1, NONCE, WalFormat::Objects, WalSeq(0), N2).await;
     let error = result.expect_err("unsupported version").to_string();
     let path = layout::wal(N1, WalSeq(0));
-    assert!(error.contains(&format!("{path}: unsupported format version 3, this build reads 2")), "{error}");
+    assert!(error.contains(&format!("{path}: unsupported format version 4, this build reads 3")), "{error}");
     assert_eq!(store.list(layout::wal_of(N1)).await.expect("listed"), [path]);
 }
 
@@ -770,7 +771,7 @@ async fn unsupported_version_fails_the_replay_and_is_not_deleted() {
     let log = SealedLog { session: N1, nonce: NONCE, form, from: WalSeq(0), end: WalSeq(1) };
     let first = replay(&store, &log).next().await.expect("one object");
     let error = first.expect_err("unsupported version").to_string();
-    assert!(error.contains(&format!("{path}: unsupported format version 3,")), "{error}");
+    assert!(error.contains(&format!("{path}: unsupported format version 4,")), "{error}");
     crate::recover::delete_rest(&store.on_any_server(), N1, form).await;
     assert_eq!(store.list(layout::wal_of(N1)).await.expect("listed"), [path]);
 }

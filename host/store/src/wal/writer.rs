@@ -14,7 +14,7 @@ use crate::{Pinned, Store};
 use bytes::Bytes;
 use headwater_node_env::task::spawn_critical;
 use headwater_node_env::{Clock, add};
-use headwater_node_metadata::{Position, Session, StreamEpoch, WalSeq};
+use headwater_node_metadata::{Position, Run, Session, StreamEpoch, WalSeq};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::future::Future;
@@ -210,15 +210,41 @@ impl Wal {
 
     /// Enqueues a record without waiting.
     pub fn submit(&self, permit: Permit, record: Record) -> Ticket {
+        self.enqueue(permit, record, false).0
+    }
+
+    /// Like [`Wal::submit`], for a record whose bytes `upload` stores durably in a data object of the session. The
+    /// record is logged after that, as a pointer. If `upload` returns `None`, it is logged with its bytes.
+    pub fn submit_after(
+        &self,
+        permit: Permit,
+        record: Record,
+        upload: impl Future<Output = Option<Run>> + Send + 'static,
+    ) -> Ticket {
+        let (ticket, number) = self.enqueue(permit, record, true);
+        let shared = self.shared.clone();
+        let mut ended = self.ended();
+
+        spawn_critical("wal-upload", async move {
+            let stored = tokio::select! {
+                biased;
+                _ = ended.wait_for(Option::is_some) => return,
+                stored = upload => stored,
+            };
+            shared.queue.lock().records.end_upload(number, stored);
+            shared.wake.notify_one();
+        });
+        ticket
+    }
+
+    /// Returns the record's ticket, and its number in the queue.
+    fn enqueue(&self, permit: Permit, record: Record, is_uploading: bool) -> (Ticket, u64) {
         let (send, receive) = oneshot::channel();
         let mut queue = self.shared.queue.lock();
-        match &queue.ended {
-            Some(end) => drop(send.send(Err(end.clone()))),
-            None if queue.closing => drop(send.send(Err(WalError::Shutdown))),
-            None => {
-                let queued = QueuedRecord { record, responder: send, permit };
-                queue.records.push(queued);
-            }
+        let number = queue.records.submitted;
+        match queue.check_running() {
+            Ok(()) => queue.records.push(QueuedRecord { record, responder: send, permit, is_uploading }),
+            Err(end) => drop(send.send(Err(end))),
         }
 
         let bytes = queue.records.bytes();
@@ -229,7 +255,7 @@ impl Wal {
             drop(queue);
             self.shared.wake.notify_one();
         }
-        Ticket { receiver: receive }
+        (Ticket { receiver: receive }, number)
     }
 
     /// Logs a record of [`METADATA_STREAM`], and resolves once it is durable. An urgent one does not wait for the
@@ -240,6 +266,7 @@ impl Wal {
             epoch: StreamEpoch(0),
             start: Position(0),
             bytes,
+            pointer: None,
             eof: false,
             meta: Bytes::new(),
         };

@@ -43,6 +43,7 @@ async fn submit(wal: &Wal, n: u64) -> Ticket {
         epoch: StreamEpoch(1),
         start: Position(n),
         bytes: "x".into(),
+        pointer: None,
         eof: false,
         meta: "".into(),
     };

@@ -232,7 +232,11 @@ impl Inner {
         let session = retired.session;
         let mut sealer = Sealer::new(store, session, retired.nonce, retired.wal, retired.progress.trim);
         while let Some(records) = sealer.next_group().await? {
-            replay.push_records(&records)?;
+            if let Some(loss) = replay.push_records(store, &records).await?
+                && !self.confirm_wal_loss(session, loss.object(), loss.reason()).await
+            {
+                return Ok(None);
+            }
             self.record_progress(session);
             self.spill_if_full(replay, batches).await?;
         }
@@ -257,17 +261,29 @@ impl Inner {
 
         let mut groups = headwater_node_store::recover::replay(store, &SealedLog { from, ..log });
         while let Some(group) = groups.try_next().await? {
-            if let Replayed::Damaged { object, reason, .. } = &group {
-                if self.barrier().await.is_ok() && self.is_recovered(session) {
-                    return Ok(None);
-                }
-                tracing::error!(object, reason, "WAL object is lost");
+            if let Replayed::Damaged { object, reason, .. } = &group
+                && !self.confirm_wal_loss(session, object, reason).await
+            {
+                return Ok(None);
             }
-            replay.push(&group)?;
+            if let Some(loss) = replay.push(store, &group).await?
+                && !self.confirm_wal_loss(session, loss.object(), loss.reason()).await
+            {
+                return Ok(None);
+            }
             self.record_progress(session);
             self.spill_if_full(replay, batches).await?;
         }
         Ok(Some(log))
+    }
+
+    /// Logs that an object with records is lost. Returns false if another node has finished the recovery and deleted it.
+    async fn confirm_wal_loss(&self, session: Session, object: &str, reason: &str) -> bool {
+        if self.barrier().await.is_ok() && self.is_recovered(session) {
+            return false;
+        }
+        tracing::error!(object, reason, "WAL object is lost");
+        true
     }
 
     /// Uploads the replayed records once they fill their half of the budget. Read-ahead has the other half.

@@ -1,5 +1,5 @@
-//! Deletes the current session's orphan objects, left by lost create races, partially rejected commits and
-//! outdated compactions.
+//! Deletes the current session's orphan objects, left by lost create races, partially rejected commits,
+//! outdated compactions and large appends to deleted streams.
 //!
 //! An uploader holds a [`PendingObjects`] guard until its command completes. Objects that the metadata does
 //! not know afterwards are deleted. Uploads that land after their caller gave up are collected when the
@@ -18,27 +18,27 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_secs(20);
 
 /// Uploaded objects that may be orphaned. Every uploader adds to them, and [`Maintenance`] takes them out.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct OrphanCandidates {
-    objects: Mutex<BTreeSet<ObjectKey>>,
+    objects: Arc<Mutex<BTreeSet<ObjectKey>>>,
 }
 
 impl OrphanCandidates {
     /// Returns a guard to hold from before the upload until the referencing command completes or is
     /// abandoned.
-    pub(crate) fn guard(&self, objects: impl IntoIterator<Item = ObjectKey>) -> PendingObjects<'_> {
-        PendingObjects { orphans: self, objects: objects.into_iter().collect() }
+    pub(crate) fn guard(&self, objects: impl IntoIterator<Item = ObjectKey>) -> PendingObjects {
+        PendingObjects { orphans: self.clone(), objects: objects.into_iter().collect() }
     }
 }
 
 /// Guards objects that a command is about to reference. No new proposal may reference them once it is
 /// dropped.
-pub(crate) struct PendingObjects<'a> {
-    orphans: &'a OrphanCandidates,
+pub(crate) struct PendingObjects {
+    orphans: OrphanCandidates,
     objects: Vec<ObjectKey>,
 }
 
-impl Drop for PendingObjects<'_> {
+impl Drop for PendingObjects {
     fn drop(&mut self) {
         self.orphans.objects.lock().extend(self.objects.drain(..));
     }
@@ -65,6 +65,11 @@ impl Maintenance {
     pub(super) async fn delete_orphans(&self) -> bool {
         let _collecting = self.orphan_lock.lock().await;
         let mut candidates = std::mem::take(&mut *self.inner.orphans.objects.lock());
+        // An ending session lets go of its large appends, which its recovery needs. It is marked ended first.
+        if self.inner.check_session().is_err() {
+            return false;
+        }
+
         let forget_known = |candidates: &mut BTreeSet<ObjectKey>| {
             let view = self.inner.log.view();
             candidates.retain(|object| !view.accounts_for(*object));

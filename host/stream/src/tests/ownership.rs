@@ -429,8 +429,15 @@ async fn unsupported_wal_version_is_not_loss() {
             assert!(matches!(outcome, Outcome::Applied(_)), "{outcome:?}");
         } else {
             let meta = vec![other].into();
-            let record =
-                Record { stream: id, epoch, start: Position(1), bytes: "b".into(), eof: false, meta };
+            let record = Record {
+                stream: id,
+                epoch,
+                start: Position(1),
+                bytes: "b".into(),
+                pointer: None,
+                eof: false,
+                meta,
+            };
             let permit = one.streams.wal().reserve(record.size()).await.expect("memory");
             one.streams.wal().submit(permit, record).await.expect("durable");
         }

@@ -6,6 +6,7 @@
 use crate::api::{Append, Appended, StreamError};
 use crate::open::{Ended, OpenStream, Phase, Published, Submitted};
 use crate::usage::InUse;
+use crate::write::large::Uploader;
 use crate::write::tail::may_be_early;
 use crate::{Inner, Now};
 use headwater_node_env::{add, boxed, count, fail_point};
@@ -28,12 +29,14 @@ pub(crate) const APPEND_LIMIT: u64 = 2 * MAX_BODY as u64;
 /// Approximate memory overhead of a record.
 const RECORD_OVERHEAD: usize = 256;
 
-/// The memory that is reserved for one record.
-pub(crate) struct Reservation {
-    /// Held until the record is durable.
+/// What one record needs to be logged.
+pub(crate) struct Reservation<'a> {
+    /// Memory, held until the record is durable.
     pub wal: Permit,
-    /// Held until the record is committed.
+    /// Memory, held until the record is committed.
     pub uncommitted: OwnedSemaphorePermit,
+    /// Set if the record is to be written once.
+    pub uploader: Option<&'a Uploader>,
 }
 
 impl Inner {
@@ -57,13 +60,15 @@ impl Inner {
             let stream = in_use.stream();
 
             let size = reservation_size(&append)?;
-            let reservation = match self.try_reserve(size) {
+            let mut reservation = match self.try_reserve(size) {
                 Some(reservation) => reservation,
                 None => {
                     self.restart_timer(stream);
                     boxed(|| self.reserve(size, deadline)).await?
                 }
             };
+
+            reservation.uploader = self.uploader_for(body_len(&append));
 
             // The stream may have expired while we waited for memory.
             if stream.expiry() != Expiry::Never && self.is_expired(stream) {
@@ -139,10 +144,10 @@ impl Inner {
     }
 
     /// Reserves memory for a record, both in the WAL and until commit, if it is available now.
-    pub(crate) fn try_reserve(&self, size: usize) -> Option<Reservation> {
+    pub(crate) fn try_reserve(&self, size: usize) -> Option<Reservation<'_>> {
         let uncommitted = self.memory.try_acquire(self.uncommitted_permits(size), size)?;
         let wal = self.wal.try_reserve(size)?;
-        Some(Reservation { wal, uncommitted })
+        Some(Reservation { wal, uncommitted, uploader: None })
     }
 
     /// A record larger than the whole budget is admitted alone.
@@ -151,7 +156,7 @@ impl Inner {
     }
 
     /// Like [`Inner::try_reserve`], but waits under backpressure.
-    async fn reserve(&self, size: usize, deadline: Duration) -> Result<Reservation, StreamError> {
+    async fn reserve(&self, size: usize, deadline: Duration) -> Result<Reservation<'_>, StreamError> {
         let amount = self.uncommitted_permits(size);
         if self.memory.available_permits() < amount as usize {
             // Only a commit frees this memory.
@@ -161,7 +166,7 @@ impl Inner {
         let both = async {
             let uncommitted = self.memory.acquire(amount, size).await.map_err(|_| StreamError::Fenced)?;
             let wal = self.wal.reserve(size).await.map_err(|error| self.wal_error(error))?;
-            Ok(Reservation { wal, uncommitted })
+            Ok(Reservation { wal, uncommitted, uploader: None })
         };
         match self.env.timeout_at(deadline, both).await {
             Some(result) => result,
@@ -274,9 +279,13 @@ impl Inner {
     }
 }
 
+fn body_len(append: &Append) -> usize {
+    append.body.as_ref().map_or(0, |bytes| bytes.len())
+}
+
 /// The memory to reserve for an append.
 fn reservation_size(append: &Append) -> Result<usize, StreamError> {
-    let len = append.body.as_ref().map_or(0, |bytes| bytes.len());
+    let len = body_len(append);
     if len as u64 > APPEND_LIMIT {
         return Err(StreamError::TooLarge { limit: APPEND_LIMIT });
     }

@@ -1,7 +1,7 @@
 //! Moves durable bytes from the WAL into stream-major data objects in the background.
 //!
-//! A round collects uncommitted bytes from many streams, uploads them, proposes one `Commit`, reads the
-//! result from the local view and trims the WAL. Rounds are sequential, so a session has at most one `Commit`
+//! A round collects uncommitted bytes from many streams, uploads those that are not stored yet, proposes one `Commit`,
+//! reads the result from the local view and trims the WAL. Rounds are sequential, so a session has at most one `Commit`
 //! in flight. This module deletes only WAL objects below an applied trim point, never a data object whose
 //! commit has an unknown outcome.
 
@@ -12,7 +12,8 @@ use crate::{Inner, Now, seconds};
 use futures_util::future::try_join_all;
 use headwater_node_env::{add, count, fail_point, invariant};
 use headwater_node_metadata::{
-    Answer, CloseReasons, Command, Outcome, Ownership, Position, StreamEpoch, StreamId, StreamRun, WalSeq,
+    Answer, CloseReasons, Command, Outcome, Ownership, Position, Run, StreamEpoch, StreamId, StreamRun,
+    WalSeq,
 };
 use headwater_node_store::Kind;
 use headwater_node_store::object::{self, Object, Writer};
@@ -44,6 +45,14 @@ struct Part {
     stream: Arc<OpenStream>,
     runs: Vec<UncommittedRun>,
     checkpoint: Option<NewLayer>,
+}
+
+/// What a round uploads and commits.
+struct Round {
+    objects: Vec<Object>,
+    /// Those of the objects and of large appends, in the order of their streams and positions.
+    runs: Vec<StreamRun>,
+    covered: Covered,
 }
 
 /// How far an open stream is committed after a round.
@@ -98,14 +107,13 @@ impl Inner {
         let mut queue = std::mem::take(dirty);
         let build = move || {
             let parts = inner.collect(&mut queue);
-            let (objects, covered) = inner.build_objects(parts, started);
-            (objects, covered, queue)
+            (inner.build_round(parts, started), queue)
         };
-        let (objects, covered, rest) = self.env.blocking(build).await;
+        let (Round { objects, runs, covered }, rest) = self.env.blocking(build).await;
         *dirty = rest;
 
         let _guard = self.orphans.guard(objects.iter().map(|object| object.key));
-        let result = self.store_and_commit(&objects, &covered).await;
+        let result = self.store_and_commit(&objects, runs, &covered).await;
 
         for CoveredStream { stream, .. } in covered.values() {
             if stream.has_uncommitted() {
@@ -155,7 +163,8 @@ impl Inner {
             });
 
             bytes += checkpoint.as_ref().map_or(0, |it| it.bytes.len()) as u64;
-            bytes += part.runs.iter().map(|run| run.end.0 - run.start.0).sum::<u64>();
+            let unstored = part.runs.iter().filter(|run| run.stored.is_none());
+            bytes += unstored.map(|run| run.end.0 - run.start.0).sum::<u64>();
             runs += part.runs.len();
             parts.push(Part { stream, runs: part.runs, checkpoint });
         }
@@ -165,12 +174,13 @@ impl Inner {
     }
 
     /// Packs the parts into data objects of about [`OBJECT_BYTES`].
-    fn build_objects(&self, parts: Vec<Part>, started: Now) -> (Vec<Object>, Covered) {
+    fn build_round(&self, parts: Vec<Part>, started: Now) -> Round {
         // The timestamp must not precede records that arrived after the round started.
         let now = self.env.clock.monotonic();
         let now_ms = started.wall_ms + now.saturating_sub(started.monotonic).as_millis() as u64;
 
         let mut objects = Vec::new();
+        let mut committed = Vec::new();
         let mut covered = Covered::new();
         let mut writer = Writer::new(0);
         for Part { stream, runs, checkpoint } in parts {
@@ -183,9 +193,24 @@ impl Inner {
                 let checkpoint = checkpoint_bytes.take_if(|_| i == last);
                 // A late commit, as after a quorum loss, must not make the records younger.
                 let delay_ms = run.due.map_or(0, |due| now.saturating_sub(due).as_millis() as u64);
-                writer.set_written(seconds(now_ms.saturating_sub(delay_ms)));
-                writer.add(stream.id, stream.epoch, run.start, run.bytes, checkpoint, run.eof);
-                writer.set_times(run.times);
+                let written = seconds(now_ms.saturating_sub(delay_ms));
+                writer.set_written(written);
+
+                if let Some(stored) = run.stored {
+                    committed.push(StreamRun {
+                        stream: stream.id,
+                        epoch: stream.epoch,
+                        run: Some(Run { written, ..stored }),
+                        checkpoint: None,
+                        eof: run.eof,
+                    });
+                    if checkpoint.is_some() {
+                        writer.add(stream.id, stream.epoch, run.end, [], checkpoint, run.eof);
+                    }
+                } else {
+                    writer.add(stream.id, stream.epoch, run.start, run.bytes, checkpoint, run.eof);
+                    writer.set_times(run.times);
+                }
 
                 if writer.len() >= OBJECT_BYTES {
                     let full = std::mem::replace(&mut writer, Writer::new(0));
@@ -197,13 +222,18 @@ impl Inner {
         if !writer.is_empty() {
             objects.push(writer.finish(&self.keys));
         }
-        (objects, covered)
+
+        committed.extend(objects.iter().flat_map(|object| object.runs.iter().cloned()));
+        // An entry without bytes closes its stream or has its checkpoint, and so comes last.
+        committed.sort_by_key(|it| (it.stream, it.run.map_or(u64::MAX, |run| run.start.0)));
+        Round { objects, runs: committed, covered }
     }
 
     /// Uploads the objects of a round and proposes its `Commit`. Returns false if there was nothing to do.
     async fn store_and_commit(
         self: &Arc<Self>,
         objects: &[Object],
+        runs: Vec<StreamRun>,
         covered: &Covered,
     ) -> Result<bool, StreamError> {
         let puts: Vec<_> = objects.iter().map(|object| self.put(object)).collect();
@@ -216,7 +246,6 @@ impl Inner {
         self.check_session()?;
         invariant!(trim <= self.wal.durable(), "the WAL would be trimmed at {trim}, beyond its durable end");
 
-        let runs: Vec<StreamRun> = objects.iter().flat_map(|object| object.runs.iter().cloned()).collect();
         if runs.is_empty() && self.applied_trim().is_none_or(|applied| trim <= applied) {
             return Ok(false);
         }

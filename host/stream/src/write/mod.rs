@@ -3,6 +3,7 @@
 pub(crate) mod append;
 pub mod checkpoint;
 pub(crate) mod commit;
+pub(crate) mod large;
 pub(crate) mod layers;
 pub(crate) mod schedule;
 pub mod tail;

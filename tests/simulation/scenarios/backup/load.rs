@@ -59,6 +59,7 @@ async fn scenario(seed: u64, wal: Wal, rounds: u64) {
     println!("seed {seed}, WAL {wal:?}");
     let (mut source, mut copy) = (Cluster::with_wal(seed, wal), Cluster::new(!seed));
     source.max_store_latency_ms = 20;
+    source.has_large_appends = true;
     source.bootstrap(3).await;
     for stream in 0..STREAMS {
         source.create(1, &format!("/load/{stream}")).await;
@@ -103,6 +104,7 @@ async fn scenario(seed: u64, wal: Wal, rounds: u64) {
         _ = writers => unreachable!("the writers never finish"),
     }
 
+    source.expect_no_leak().await.unwrap();
     restore(&mut copy).await;
     for (stream, required) in required.into_iter().enumerate() {
         let path = format!("/load/{stream}");

@@ -6,6 +6,7 @@ mod contents;
 mod endings;
 mod history;
 mod interruptions;
+mod large_appends;
 mod load;
 mod older_sources;
 mod verification;

@@ -3,6 +3,7 @@
 mod ageing;
 mod background_requests;
 mod database_failover;
+mod large_appends;
 mod metadata_disk;
 mod removed_wal;
 mod storage_class;

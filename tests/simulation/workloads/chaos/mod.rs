@@ -1,7 +1,8 @@
 //! The chaos workload: random faults under client load, verified by the history checker.
 //!
 //! A seed determines the whole run. Odd seeds use the object WAL and even seeds the file WAL. Multiples of five set
-//! `--evict-after`, and the others fail over as by default.
+//! `--evict-after`, and the others fail over as by default. On the file WAL, half of the appends count as large, unless
+//! the seed is a multiple of eight.
 
 mod bad_disk;
 
@@ -94,6 +95,7 @@ pub fn report_of(
     let result = run_isolated(async || {
         let mut cluster = Cluster::with_wal(seed, wal_of(seed));
         cluster.fast_failover = has_default_failover(seed);
+        cluster.has_large_appends = !seed.is_multiple_of(8);
         if options.trace {
             world.insert(cluster.world.clone()).start_trace();
         }
@@ -167,6 +169,7 @@ impl Simulation {
         verdict?;
         self.expect_intact(&ballast).await?;
         println!("seed {}: {:?}", self.seed, purges?);
+        self.cluster.expect_no_leak().await?;
         self.cluster.assert_converged().await;
         Ok(())
     }

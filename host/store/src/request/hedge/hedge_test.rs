@@ -80,7 +80,8 @@ async fn append(wal: &Wal, start: u64) -> Result<WalSeq, WalError> {
     let stream = StreamId(1);
     let epoch = StreamEpoch(1);
     let start = Position(start);
-    let record = Record { stream, epoch, start, bytes: "x".into(), eof: false, meta: "".into() };
+    let record =
+        Record { stream, epoch, start, bytes: "x".into(), pointer: None, eof: false, meta: "".into() };
     wal.submit(wal.reserve(record.size()).await?, record).await
 }
 

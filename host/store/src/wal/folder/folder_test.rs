@@ -60,6 +60,7 @@ fn record(n: u64, len: usize) -> Record {
         epoch: StreamEpoch(1),
         start: Position(n),
         bytes: Bytes::from(vec![n as u8; len]),
+        pointer: None,
         eof: false,
         meta: Bytes::from_static(b"meta"),
     }
@@ -578,7 +579,7 @@ async fn unsupported_version_fails_the_seal() {
         setup.overwrite(&name(0), seq * ALIGN, &next_version_group(nonce, seq));
         let result = seal(store, N1, 7, WalFormat::Files, WalSeq(0), N2).await;
         let error = result.expect_err("unsupported version").to_string();
-        let expected = format!("{}: unsupported format version 3, this build reads 2", name(0));
+        let expected = format!("{}: unsupported format version 4, this build reads 3", name(0));
         assert!(error.contains(&expected), "{error}");
         assert_eq!(setup.sealed.join(END).exists(), has_end);
         assert!(setup.sealed.join(name(0)).exists());
@@ -606,7 +607,7 @@ async fn unsupported_version_fails_the_replay() {
     setup.overwrite(&name(0), ALIGN, &next_version_group(7, 1));
     let first = replay(store, &log).next().await.expect("one result");
     let error = first.expect_err("unsupported version").to_string();
-    assert!(error.contains(&format!("{}: unsupported format version 3,", name(0))), "{error}");
+    assert!(error.contains(&format!("{}: unsupported format version 4,", name(0))), "{error}");
 }
 
 #[tokio::test]

@@ -108,6 +108,7 @@ mod tests {
             epoch: StreamEpoch(1),
             start: Position(0),
             bytes: vec![seq as u8; len].into(),
+            pointer: None,
             eof: false,
             meta: Bytes::new(),
         };

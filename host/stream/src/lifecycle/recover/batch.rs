@@ -37,16 +37,16 @@ pub(super) struct Batch<'a> {
     uploads: JoinSet<Result<(), PutError>>,
     /// The contents of the finished objects.
     runs: BTreeMap<StreamId, Vec<StreamRun>>,
-    guards: Vec<PendingObjects<'a>>,
+    guards: Vec<PendingObjects>,
 }
 
 /// A batch whose objects are durable.
-pub(super) struct PreparedBatch<'a> {
+pub(super) struct PreparedBatch {
     pub streams: Vec<Recovered>,
     pub reasons: CloseReasons,
     /// Set if a stream was left out because its checkpoint is currently unreadable.
     pub deferred: Option<RecoverError>,
-    pub guards: Vec<PendingObjects<'a>>,
+    pub guards: Vec<PendingObjects>,
 }
 
 impl<'a> Batch<'a> {
@@ -79,10 +79,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Uploads the remaining records and the checkpoints.
-    pub(crate) async fn prepare(
-        mut self,
-        mut found: ReplayedStreams,
-    ) -> Result<PreparedBatch<'a>, RecoverError> {
+    pub(crate) async fn prepare(mut self, mut found: ReplayedStreams) -> Result<PreparedBatch, RecoverError> {
         let inner = self.inner;
         let view = &*self.inner.log.view();
         let streams = self.open_streams(view);
@@ -188,6 +185,7 @@ impl<'a> Batch<'a> {
         if self.writer.is_empty() {
             return Ok(());
         }
+        self.inner.archive_registration().await?;
         self.wait_for_uploads(CONCURRENT_UPLOADS - 1).await?;
         let object = std::mem::replace(&mut self.writer, Writer::new(0)).finish(&self.inner.keys);
         self.guards.push(self.inner.orphans.guard([object.key]));
@@ -206,6 +204,19 @@ impl<'a> Batch<'a> {
 }
 
 impl Inner {
+    /// A cluster that a restore has replaced can still register sessions, but archives nothing. The restored one would
+    /// never find their objects, and so could not erase them.
+    async fn archive_registration(&self) -> Result<(), StreamError> {
+        let own = self
+            .log
+            .view()
+            .sessions()
+            .find(|live| live.session == self.session)
+            .map(|live| live.registered_index);
+        let archived = self.log.archive(own.ok_or(StreamError::Fenced)?).await;
+        archived.map_err(|error| StreamError::Store(error.to_string().into()))
+    }
+
     /// The timestamp for recovered streams. Other nodes evaluate expiry, retention and close timers against it.
     async fn recovery_time_ms(&self, view: &View, streams: &[&Arc<Stream>]) -> Result<u64, StreamError> {
         let needs_cluster_time = streams.iter().any(|stream| {

@@ -6,7 +6,8 @@ use crate::Settings;
 use crate::write::checkpoint::RecordMeta;
 use bytes::Bytes;
 use headwater_node_metadata::{Checkpoint, CloseReason, Position, Session, Stream, View};
-use headwater_node_store::object::Times;
+use headwater_node_store::Store;
+use headwater_node_store::object::{ReadError, Times};
 use headwater_node_store::recover::Replayed;
 use std::sync::Arc;
 
@@ -37,9 +38,10 @@ impl<'a> TailReplay<'a> {
         TailReplay(Replay::new(view, session))
     }
 
-    /// Adds the next WAL group. Records of streams opened after the view are ignored.
-    pub fn push(&mut self, group: &Replayed) -> Result<(), RecoverError> {
-        self.0.push(group)
+    /// Adds the next group of a WAL in `store`. Records of streams opened after the view are ignored. Returns the cause if
+    /// the object of a large append is lost.
+    pub async fn push(&mut self, store: &Store, group: &Replayed) -> Result<Option<ReadError>, RecoverError> {
+        self.0.push(store, group).await
     }
 
     /// Returns the tails in stream id order.

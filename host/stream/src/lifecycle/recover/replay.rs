@@ -1,13 +1,15 @@
-//! Collects the uncommitted records of a WAL by stream and detects gaps. Pure.
+//! Collects the uncommitted records of a WAL by stream and detects gaps.
 
 use super::RecoverError;
+use crate::lifecycle::acquire::store_error;
 use crate::seconds;
 use crate::write::checkpoint::{DecodeError, RecordMeta};
 use bytes::Bytes;
 use headwater_node_metadata::{
-    CloseReason, Ownership, Position, Session, Stream, StreamEpoch, StreamId, View,
+    CloseReason, Ownership, Piece, Position, Run, Session, Stream, StreamEpoch, StreamId, View,
 };
-use headwater_node_store::object::Times;
+use headwater_node_store::Store;
+use headwater_node_store::object::{ReadError, Times, read_pieces};
 use headwater_node_store::recover::Replayed;
 use headwater_node_store::wal::{Extent, Record};
 use std::collections::BTreeMap;
@@ -31,6 +33,29 @@ pub(super) struct ReplayedStream {
 }
 
 impl ReplayedStream {
+    /// Applies an uncommitted record, or notes the gap before it.
+    fn take(&mut self, record: &Record, bytes: Bytes) -> Result<(), RecoverError> {
+        match RecordMeta::decode_with_reason(&record.meta) {
+            Err(why @ DecodeError::Version(_)) => {
+                return Err(RecoverError::OtherBuild { stream: record.stream, why });
+            }
+            Ok((meta, close_reason)) if record.start == self.next => {
+                self.next = record.end();
+                self.bytes.push((bytes, seconds(meta.time_ms)));
+                self.eof |= record.eof;
+                self.close_reason = close_reason;
+                self.metas.push(meta);
+                // The record is contiguous, so no lost object before it held data of this stream.
+                self.suspect = false;
+            }
+            _ => {
+                tracing::error!(stream = %record.stream, at = %self.next, record = %record.start, "recovery found a gap in a stream");
+                self.damaged = true;
+            }
+        }
+        Ok(())
+    }
+
     /// Removes the buffered records, grouped into runs of about `run_bytes`. Runs are the unit of reading and
     /// trimming.
     pub(crate) fn take_runs(&mut self, run_bytes: u64) -> Vec<(Position, Vec<Bytes>, Times)> {
@@ -74,26 +99,60 @@ pub(super) fn is_open_in(view: &View, id: StreamId, session: Session) -> Option<
     view.stream(id).filter(|stream| stream.ownership == Ownership::Opened(session) && !stream.deleted)
 }
 
+/// The bytes of a record. Those of a large append are read from its object, and verified.
+async fn bytes_of(store: &Store, record: &Record) -> Result<Bytes, ReadError> {
+    match &record.pointer {
+        Some(run) => read_run(store, **run).await,
+        None => Ok(record.bytes.clone()),
+    }
+}
+
+async fn read_run(store: &Store, run: Run) -> Result<Bytes, ReadError> {
+    let mut results = Box::pin(read_pieces(store, &[Piece::Run(run)], run.bytes())).await;
+    results.swap_remove(0)
+}
+
 impl<'a> Replay<'a> {
     pub(crate) fn new(view: &'a View, session: Session) -> Self {
         Replay { view, session, found: BTreeMap::new(), unknown: 0, buffered: 0 }
     }
 
-    /// Adds the next group.
-    pub(crate) fn push(&mut self, group: &Replayed) -> Result<(), RecoverError> {
+    /// Adds the next group of a WAL in `store`. Returns the cause if the object of a large append is lost.
+    pub(crate) async fn push(
+        &mut self,
+        store: &Store,
+        group: &Replayed,
+    ) -> Result<Option<ReadError>, RecoverError> {
         // Salvaged records passed their own checksums.
         let (Replayed::Records { records, .. } | Replayed::Damaged { salvaged: records, .. }) = group;
-        self.push_records(records)?;
+        let loss = self.push_records(store, records).await?;
         if let Replayed::Damaged { held, .. } = group {
             self.lost(held.as_deref());
         }
-        Ok(())
+        Ok(loss)
     }
 
-    /// Adds the records of the next group.
-    pub(crate) fn push_records(&mut self, records: &[Record]) -> Result<(), RecoverError> {
+    /// Like [`Replay::push`], for the records of an intact group.
+    pub(crate) async fn push_records(
+        &mut self,
+        store: &Store,
+        records: &[Record],
+    ) -> Result<Option<ReadError>, RecoverError> {
         self.buffered += records.iter().map(Record::size).sum::<usize>() as u64;
-        records.iter().try_for_each(|record| self.take(record))
+
+        let mut first_loss = None;
+        for record in records {
+            let Some(found) = self.uncommitted(record) else { continue };
+            match bytes_of(store, record).await {
+                Ok(bytes) => found.take(record, bytes)?,
+                Err(loss) if loss.is_loss() => {
+                    found.damaged = true;
+                    first_loss.get_or_insert(loss);
+                }
+                Err(error) => return Err(store_error(error).into()),
+            }
+        }
+        Ok(first_loss)
     }
 
     /// Ends the replay. Streams that may have lost records count as damaged.
@@ -114,38 +173,18 @@ impl<'a> Replay<'a> {
         }))
     }
 
-    /// Applies a record, unless it is already committed or follows a gap.
-    fn take(&mut self, record: &Record) -> Result<(), RecoverError> {
-        let Some(found) = self.found(record.stream, record.epoch) else {
-            self.unknown += u64::from(!self.view.ever_opened(record.stream, record.epoch));
-            return Ok(());
-        };
-
-        let committed = record.end() < found.next
-            || (record.end() == found.next && (!record.bytes.is_empty() || found.eof || found.was_eof));
-        if found.damaged || committed {
-            return Ok(());
+    /// The stream of a record, unless the record is obsolete, committed or follows a gap. The object that such a record
+    /// points to may have been deleted.
+    fn uncommitted(&mut self, record: &Record) -> Option<&mut ReplayedStream> {
+        if !self.view.ever_opened(record.stream, record.epoch) {
+            self.unknown += 1;
+            return None;
         }
 
-        match RecordMeta::decode_with_reason(&record.meta) {
-            Err(why @ DecodeError::Version(_)) => {
-                return Err(RecoverError::OtherBuild { stream: record.stream, why });
-            }
-            Ok((meta, close_reason)) if record.start == found.next => {
-                found.next = record.end();
-                found.bytes.push((record.bytes.clone(), seconds(meta.time_ms)));
-                found.eof |= record.eof;
-                found.close_reason = close_reason;
-                found.metas.push(meta);
-                // The record is contiguous, so no lost object before it held data of this stream.
-                found.suspect = false;
-            }
-            _ => {
-                tracing::error!(stream = %record.stream, at = %found.next, record = %record.start, "recovery found a gap in a stream");
-                found.damaged = true;
-            }
-        }
-        Ok(())
+        let found = self.found(record.stream, record.epoch)?;
+        let is_committed = record.end() < found.next
+            || (record.end() == found.next && (record.appended() > 0 || found.eof || found.was_eof));
+        (!found.damaged && !is_committed).then_some(found)
     }
 
     /// Marks the streams affected by a lost object. If its contents are unknown, that is all open streams.
