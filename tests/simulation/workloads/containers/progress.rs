@@ -1,5 +1,5 @@
 //! Checks progress: if one container with `--single` has working stores and a working disk, some container serves
-//! within a minute, whatever is wrong with the others.
+//! within the time that `docs/design/auto-restore.md` states, whatever is wrong with the others.
 //!
 //! All containers have the same settings. The platform restarts those that exit, and sends appends to those that are
 //! ready.
@@ -11,12 +11,28 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 const EPISODES: usize = 2;
+/// With one faulty container.
 const MAX_OUTAGE: Duration = Duration::from_secs(60);
+/// What each further one adds.
+const CRASH_DELAY: Duration = Duration::from_secs(16);
+const HANG_DELAY: Duration = Duration::from_secs(31);
 /// An episode ends once one container has served for this long. A crash loop would have displaced it by then.
 const STABLE_SERVICE: Duration = Duration::from_secs(20);
 const MAX_EPISODE: Duration = Duration::from_secs(180);
 const STEP: Duration = Duration::from_millis(500);
 const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
+
+fn max_outage(faults: &[ContainerFault]) -> Duration {
+    let delay = |fault: &ContainerFault| match fault {
+        ContainerFault::HangAfter(_) | ContainerFault::HangingStores | ContainerFault::HangingWalStore => {
+            HANG_DELAY
+        }
+        _ => CRASH_DELAY,
+    };
+    let mut delays = Vec::from_iter(faults.iter().map(delay));
+    delays.sort();
+    MAX_OUTAGE + delays.iter().skip(1).sum::<Duration>()
+}
 
 impl Platform {
     pub(super) async fn check_progress(&mut self, current: Container, writer: &mut Writer) -> Result<()> {
@@ -24,14 +40,15 @@ impl Platform {
         for _ in 0..EPISODES {
             let last = supervisors[supervisors.len() - 1].host;
             supervisors.push(Supervisor::new(last % HOSTS + 1));
-            self.draw_faults(&mut supervisors);
-            let host = self.wait_for_stable_service(&mut supervisors, writer).await?;
+            let faults = self.draw_faults(&mut supervisors);
+            let host = self.wait_for_stable_service(&mut supervisors, writer, max_outage(&faults)).await?;
             writer.verify(&self.cluster, host).await;
         }
         Ok(())
     }
 
-    fn draw_faults(&mut self, supervisors: &mut [Supervisor]) {
+    fn draw_faults(&mut self, supervisors: &mut [Supervisor]) -> Vec<ContainerFault> {
+        let mut faults = Vec::new();
         for supervisor in supervisors.iter() {
             self.cluster.rejoin(supervisor.host);
         }
@@ -39,6 +56,7 @@ impl Platform {
         for (index, supervisor) in supervisors.iter_mut().enumerate() {
             let host = supervisor.host;
             let fault = (index != healthy).then(|| self.draw_fault());
+            faults.extend(fault);
             supervisor.set_fault(&mut self.cluster, fault);
             supervisor.keeps_disk = self.random.below(3) == 0;
             supervisor.restart_delay = Duration::from_secs(1 + self.random.below(10));
@@ -57,6 +75,7 @@ impl Platform {
                 supervisor.keeps_disk, supervisor.restart_delay
             );
         }
+        faults
     }
 
     fn draw_fault(&mut self) -> ContainerFault {
@@ -79,6 +98,7 @@ impl Platform {
         &mut self,
         supervisors: &mut [Supervisor],
         writer: &mut Writer,
+        max_outage: Duration,
     ) -> Result<u64> {
         let start = Instant::now();
         let mut last_served = start;
@@ -91,7 +111,7 @@ impl Platform {
             }
             let host = self.append_anywhere(supervisors, writer).await;
             longest_outage = longest_outage.max(last_served.elapsed());
-            ensure!(longest_outage <= MAX_OUTAGE, "no container has served for {longest_outage:?}");
+            ensure!(longest_outage <= max_outage, "no container has served for {longest_outage:?}");
             ensure!(start.elapsed() <= MAX_EPISODE, "the containers keep displacing each other");
             if host != serving {
                 serving = host;
