@@ -51,6 +51,10 @@ pub trait Disk: Send + Sync {
         let _ = (path, contents);
         Err(io::ErrorKind::Unsupported.into())
     }
+    /// Like [`Disk::create_new`], but bypasses the page cache. That saves most of the CPU time of a large file.
+    fn create_uncached(&self, path: &Path, contents: &[Bytes]) -> io::Result<()> {
+        self.create_new(path, contents)
+    }
     /// Syncs an existing file or directory, and the directory that contains it.
     fn flush(&self, path: &Path) -> io::Result<()> {
         let _ = path;

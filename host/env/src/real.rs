@@ -160,6 +160,23 @@ impl Listener for RealListener {
 pub struct RealDisk;
 
 impl RealDisk {
+    /// Implements [`Disk::create_new`]. `write` fills and syncs the file.
+    fn create_with(path: &Path, write: impl FnOnce(File) -> io::Result<()>) -> io::Result<()> {
+        let taken = || io::Error::new(io::ErrorKind::AlreadyExists, format!("{} exists", path.display()));
+        if fs::symlink_metadata(path).is_ok() {
+            return Err(taken());
+        }
+        let parent = Self::parent(path);
+        let (temp, file) = Self::create_temp(path)?;
+        let published = write(file).and_then(|()| Self::publish(&temp, path));
+        if let Err(error) = published {
+            // Best effort: readers ignore temporary files.
+            let _ = fs::remove_file(&temp);
+            return Err(if error.kind() == io::ErrorKind::AlreadyExists { taken() } else { error });
+        }
+        Self::sync_dir(parent).map_err(FlushFailed::wrap)
+    }
+
     fn sync_dir(path: &Path) -> io::Result<()> {
         File::open(path)?.sync_all()
     }
@@ -304,19 +321,11 @@ impl Disk for RealDisk {
     }
 
     fn create_new(&self, path: &Path, contents: &[Bytes]) -> io::Result<()> {
-        let taken = || io::Error::new(io::ErrorKind::AlreadyExists, format!("{} exists", path.display()));
-        if fs::symlink_metadata(path).is_ok() {
-            return Err(taken());
-        }
-        let parent = Self::parent(path);
-        let (temp, file) = Self::create_temp(path)?;
-        let published = bulk::write_and_sync(file, contents).and_then(|()| Self::publish(&temp, path));
-        if let Err(error) = published {
-            // Best effort: readers ignore temporary files.
-            let _ = fs::remove_file(&temp);
-            return Err(if error.kind() == io::ErrorKind::AlreadyExists { taken() } else { error });
-        }
-        Self::sync_dir(parent).map_err(FlushFailed::wrap)
+        Self::create_with(path, |file| bulk::write_cached(file, contents))
+    }
+
+    fn create_uncached(&self, path: &Path, contents: &[Bytes]) -> io::Result<()> {
+        Self::create_with(path, |file| bulk::write_direct(file, contents))
     }
 
     fn flush(&self, path: &Path) -> io::Result<()> {

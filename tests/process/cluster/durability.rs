@@ -224,13 +224,14 @@ async fn epochs(cluster: &Cluster) -> Result<Vec<serde_json::Value>> {
     Ok(nodes.into_iter().map(|node| node["epoch"].clone()).collect())
 }
 
-/// Concurrent ones bypass the page cache. The sizes are on both sides of the threshold and of a block's boundary.
+/// They are written with direct I/O. The sizes are on both sides of the threshold and of a block's boundary.
 #[test]
 fn large_appends_survive_a_kill_before_and_after_their_commit() {
     const SIZES: [usize; 4] = [512 << 10, (512 << 10) - 1, (1 << 20) + 1, (3 << 20) - 128];
 
     run(async {
-        let cluster = builder(Store::File).nodes(1).start().await?;
+        let builder = builder(Store::File).nodes(1).env("HEADWATER_FAULTS", "stream.append.busy_wal=error");
+        let cluster = builder.start().await?;
         let (client, node) = (cluster.client(), cluster.node(1));
         let url = |writer: u8| node.url(&format!("/large/{writer}"));
         let bodies = |writer: u8| SIZES.map(|len| Vec::from_iter((writer..251).cycle().take(len)));

@@ -16,6 +16,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// Whether a new file goes through the page cache. An extension of a put's options.
+#[derive(Clone, Copy, Default)]
+pub(crate) enum Caching {
+    #[default]
+    Cached,
+    Uncached,
+}
+
 /// The directories of a file store. I/O is blocking.
 pub(crate) struct Folders {
     root: PathBuf,
@@ -38,13 +46,18 @@ impl Folders {
     }
 
     /// Creates a file ([`Disk::create_new`]) after preparing its parents.
-    pub(crate) fn create(&self, path: &Path, contents: &[Bytes]) -> io::Result<()> {
+    pub(crate) fn create(&self, path: &Path, contents: &[Bytes], caching: Caching) -> io::Result<()> {
         let parent = path.parent().unwrap_or(&self.root);
         if !self.flushed.lock().contains(parent) {
             self.prepare(parent)?;
             self.flushed.lock().insert(parent.to_owned());
         }
-        self.disk.create_new(path, contents).inspect_err(|error| {
+
+        let created = match caching {
+            Caching::Cached => self.disk.create_new(path, contents),
+            Caching::Uncached => self.disk.create_uncached(path, contents),
+        };
+        created.inspect_err(|error| {
             if error.kind() == io::ErrorKind::NotFound {
                 self.flushed.lock().remove(parent);
             }

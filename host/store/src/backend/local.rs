@@ -4,7 +4,7 @@
 //! other errors. Other operations delegate to `object_store`'s local store, whose own puts would leave the
 //! permissions to a default ACL.
 
-use crate::backend::folders::Folders;
+use crate::backend::folders::{Caching, Folders};
 use crate::backend::free_space::MAX_RESERVE_USE;
 use crate::layout;
 use crate::store::PinnedClusterId;
@@ -78,7 +78,7 @@ impl LocalFiles {
         self.env.spawn_blocking(delete).await.unwrap_or_default()
     }
 
-    async fn create(&self, location: &Path, payload: PutPayload) -> Result<PutResult> {
+    async fn create(&self, location: &Path, payload: PutPayload, caching: Caching) -> Result<PutResult> {
         let folders = self.folders.clone();
         let path: PathBuf = self.files.path_to_filesystem(location)?;
         let parts: Vec<Bytes> = payload.iter().cloned().collect();
@@ -93,7 +93,7 @@ impl LocalFiles {
             if !frees {
                 folders.check_free_space(len)?;
             }
-            folders.create(&path, &parts)
+            folders.create(&path, &parts, caching)
         };
         let created = self.env.spawn_blocking(create).await?;
         created.map_err(|error| translate(location, error))?;
@@ -110,7 +110,7 @@ impl LocalFiles {
         let parts: Vec<Bytes> = payload.iter().cloned().collect();
 
         let overwrite = move || {
-            folders.create(&temporary, &parts)?;
+            folders.create(&temporary, &parts, Caching::Cached)?;
             disk.rename(&temporary, &path).inspect_err(|_| drop(disk.remove(&temporary)))
         };
         let written = self.env.spawn_blocking(overwrite).await?;
@@ -151,8 +151,9 @@ impl fmt::Display for LocalFiles {
 #[async_trait]
 impl ObjectStore for LocalFiles {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
+        let caching = options.extensions.get().copied().unwrap_or_default();
         match options.mode {
-            PutMode::Create => self.create(location, payload).await,
+            PutMode::Create => self.create(location, payload, caching).await,
             PutMode::Overwrite => self.overwrite(location, payload).await,
             PutMode::Update(_) => self.files.put_opts(location, payload, options).await,
         }

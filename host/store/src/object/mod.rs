@@ -17,7 +17,7 @@ pub use inspect::Inspection;
 pub use pieces::read_pieces;
 pub use reader::{ReadError, read_checkpoint, read_index};
 pub use times::{Times, read_full_index, read_times};
-pub use writer::{Keys, Object, PutError, Writer, put, try_put};
+pub use writer::{Keys, Object, PutError, Writer, put, try_put_uncached};
 
 /// The concurrent requests of a call that reads many objects.
 const AT_ONCE: usize = 32;

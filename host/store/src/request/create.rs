@@ -4,6 +4,7 @@
 //! attempt or from a copy of this one.
 
 use crate::Store;
+use crate::backend::folders::Caching;
 use crate::error::failure::{Failure, FailureKind};
 use crate::format::header::Header;
 use crate::layout;
@@ -13,7 +14,7 @@ use crate::request::request_timeout;
 use bytes::Bytes;
 use headwater_node_env::{BoxFuture, add, count};
 use object_store::path::Path;
-use object_store::{Error, PutMode, PutPayload};
+use object_store::{Error, PutMode, PutOptions, PutPayload};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
@@ -32,6 +33,7 @@ struct Upload {
     store: Store,
     path: Path,
     payload: PutPayload,
+    options: PutOptions,
     sent: AtomicU32,
     /// The caller has its result, so later responses mean nothing.
     is_settled: AtomicBool,
@@ -44,7 +46,18 @@ impl Store {
         path: &'a Path,
         parts: &'a [Bytes],
     ) -> BoxFuture<'a, Result<Created, Failure>> {
-        Box::pin(self.attempt_create(path, parts, false))
+        Box::pin(self.attempt_create(path, parts, PutMode::Create.into(), false))
+    }
+
+    /// Like [`Store::create_once`]. A directory writes the object past the page cache.
+    pub(crate) fn create_uncached<'a>(
+        &'a self,
+        path: &'a Path,
+        parts: &'a [Bytes],
+    ) -> BoxFuture<'a, Result<Created, Failure>> {
+        let mut options = PutOptions::from(PutMode::Create);
+        options.extensions.insert(Caching::Uncached);
+        Box::pin(self.attempt_create(path, parts, options, false))
     }
 
     /// Like [`Store::create_once`], with copies if a remote store is slow to respond.
@@ -53,13 +66,14 @@ impl Store {
         path: &'a Path,
         parts: &'a [Bytes],
     ) -> BoxFuture<'a, Result<Created, Failure>> {
-        Box::pin(self.attempt_create(path, parts, self.backend().is_remote()))
+        Box::pin(self.attempt_create(path, parts, PutMode::Create.into(), self.backend().is_remote()))
     }
 
     async fn attempt_create(
         &self,
         path: &Path,
         parts: &[Bytes],
+        options: PutOptions,
         is_hedged: bool,
     ) -> Result<Created, Failure> {
         self.wait_for_throttle(Method::Put).await;
@@ -67,6 +81,7 @@ impl Store {
             store: self.clone(),
             path: path.clone(),
             payload: parts.iter().cloned().collect(),
+            options,
             sent: AtomicU32::new(0),
             is_settled: AtomicBool::new(false),
         });
@@ -141,7 +156,7 @@ impl Upload {
         self.sent.fetch_add(1, Relaxed);
         count(&store.counters().puts);
         add(&store.counters().put_bytes, len as u64);
-        let response = store.objects().put_opts(path, payload.clone(), PutMode::Create.into()).await;
+        let response = store.objects().put_opts(path, payload.clone(), self.options.clone()).await;
         if self.is_settled.load(Relaxed) {
             return Err(superseded());
         }

@@ -208,6 +208,11 @@ impl Wal {
         Some(Permit { _memory: memory })
     }
 
+    /// The memory of the records that are not durable yet.
+    pub fn reserved(&self) -> usize {
+        self.shared.settings.memory_bytes - self.shared.memory.available_permits()
+    }
+
     /// Enqueues a record without waiting.
     pub fn submit(&self, permit: Permit, record: Record) -> Ticket {
         self.enqueue(permit, record, false).0

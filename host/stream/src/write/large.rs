@@ -1,5 +1,7 @@
 //! Writes a large append once: into a data object of its own, to which the WAL points and which the commit links.
 //!
+//! That takes two more flushes, and so pays off only while the WAL is busy.
+//!
 //! No other stream shares the object, so it is needed exactly as long as its record. See `docs/design/storage.md`.
 
 use crate::maintenance::orphans::{OrphanCandidates, PendingObjects};
@@ -9,13 +11,17 @@ use headwater_node_metadata::version::V23;
 use headwater_node_metadata::{ObjectKey, Run};
 use headwater_node_store::object::{self, Keys, Times, Writer};
 use headwater_node_store::{Kind, Permit, Record, Store, Stores, Ticket, Wal};
+use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// The smallest large append. Compaction leaves runs of this size alone.
 const LARGE_APPEND: usize = 512 << 10;
 /// Bytes that are written at once. A flush of the WAL can queue behind them on the disk.
 const MAX_BYTES_IN_FLIGHT: usize = 8 << 20;
+/// How long the WAL counts as busy after a large append has met as many other bytes in it.
+const BUSY_PERIOD: Duration = Duration::from_secs(1);
 
 /// Stores the large appends of a session.
 pub(crate) struct Uploader {
@@ -24,6 +30,8 @@ pub(crate) struct Uploader {
     orphans: OrphanCandidates,
     max_bytes: usize,
     in_flight: Arc<Semaphore>,
+    /// Monotonic.
+    busy_until: Mutex<Duration>,
 }
 
 /// The object of one large append. Once its upload and its uncommitted record have both dropped this, the object is
@@ -62,6 +70,7 @@ impl Uploader {
             orphans: orphans.clone(),
             max_bytes,
             in_flight: Arc::new(Semaphore::new(max_bytes)),
+            busy_until: Mutex::default(),
         })
     }
 
@@ -103,7 +112,7 @@ impl Uploader {
             fail_point!("bug.skip_upload", {
                 return Some(run);
             });
-            if !object::try_put(&store, &object).await {
+            if !object::try_put_uncached(&store, &object).await {
                 return None;
             }
             Some(*upload.run.get_or_init(|| run))
@@ -112,17 +121,30 @@ impl Uploader {
 }
 
 impl Inner {
-    /// The uploader, if an append of `len` bytes is to be written once.
+    /// The uploader, if an append of `len` bytes is to be written once. Its memory must be reserved.
     pub(crate) fn uploader_for(&self, len: usize) -> Option<&Uploader> {
         let uploader = self.uploader.as_ref()?;
-        (self.is_large(len) && self.log.view().version() >= V23).then_some(uploader)
+        (self.pays_off(uploader, len) && self.log.view().version() >= V23).then_some(uploader)
     }
 
-    fn is_large(&self, len: usize) -> bool {
+    fn pays_off(&self, uploader: &Uploader, len: usize) -> bool {
         // Simulations have small appends, of which they treat half as large.
         fail_point_blocking!("stream.append.often_large", {
             return len > 0 && self.env.entropy.u64().is_multiple_of(2);
         });
-        len >= LARGE_APPEND
+        len >= LARGE_APPEND && self.is_wal_busy(uploader, len)
+    }
+
+    fn is_wal_busy(&self, uploader: &Uploader, len: usize) -> bool {
+        fail_point_blocking!("stream.append.busy_wal", {
+            return true;
+        });
+
+        let now = self.env.clock.monotonic();
+        let mut busy_until = uploader.busy_until.lock();
+        if self.wal.reserved() >= len + LARGE_APPEND {
+            *busy_until = now + BUSY_PERIOD;
+        }
+        now < *busy_until
     }
 }

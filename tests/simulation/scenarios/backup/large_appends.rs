@@ -6,6 +6,7 @@ use object_store::ObjectStoreExt;
 /// Appends to `/s`, and returns the stream's contents and the key of the append's object.
 async fn append_large(source: &Cluster) -> (String, String) {
     let body = "a".repeat(512 << 10);
+    source.fail_point(1, "stream.append.busy_wal", "error");
     source.create(1, "/s").await;
     source.append(1, "/s", &body).await;
     // Until the archive has the first open.

@@ -1,4 +1,4 @@
-//! On a directory, a large append is written once: into a data object to which the WAL points.
+//! On a directory with a busy WAL, a large append is written once: into a data object to which the WAL points.
 
 use crate::harness::{BINARY, Cluster, Wal, next, retry, sleep_ms, until, url};
 use crate::scenarios::scenario_on;
@@ -12,12 +12,20 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
+const BUSY_WAL: &str = "stream.append.busy_wal";
 const LARGE: usize = 512 << 10;
 /// Milliseconds until an append is committed.
 const COMMIT_MS: u64 = 12_000;
 
 fn large(letter: &str) -> String {
     letter.repeat(LARGE)
+}
+
+/// Starts node 1 with the stream `/s`, as if other large appends kept its WAL busy.
+async fn start_busy(cluster: &mut Cluster) -> Result<()> {
+    cluster.fail_point(1, BUSY_WAL, "error");
+    cluster.start(1).await;
+    cluster.open_stream("/s").await.map(drop)
 }
 
 /// The bytes that node 1 has written to its WAL.
@@ -55,10 +63,37 @@ async fn produce(cluster: &Cluster, seq: u64, body: &str, closes: bool) -> Resul
 }
 
 #[test]
-fn a_commit_links_the_objects_between_the_small_appends() {
+fn only_concurrent_writers_get_objects() {
     scenario_on(Wal::Files, async |cluster| {
         cluster.start(1).await;
         cluster.open_stream("/s").await?;
+        cluster.world.shared_disk().set_slow(Duration::from_millis(5));
+        let client = &cluster.client();
+        let write_three = async || {
+            for _ in 0..3 {
+                client.append_once(url(1, "/s"), large("a")).await?;
+            }
+            anyhow::Ok(())
+        };
+
+        write_three().await?;
+        ensure!(large_objects(cluster).await.is_empty());
+
+        tokio::try_join!(write_three(), write_three())?;
+        ensure!(large_objects(cluster).await.len() == 5, "only the first has met no other");
+
+        sleep_ms(1_100).await;
+        write_three().await?;
+        ensure!(large_objects(cluster).await.len() == 5);
+        ensure!(cluster.read(1, "/s").await == format!("first,{}", large("a").repeat(12)));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_commit_links_the_objects_between_the_small_appends() {
+    scenario_on(Wal::Files, async |cluster| {
+        start_busy(cluster).await?;
         let bodies = [large("a"), large("b"), "small,".to_owned(), large("c")];
         for (seq, body) in (0..).zip(&bodies) {
             ensure!(produce(cluster, seq, body, seq == 3).await? == 200);
@@ -84,8 +119,7 @@ fn a_commit_links_the_objects_between_the_small_appends() {
 #[test]
 fn recovery_copies_the_objects_and_deletes_them() {
     scenario_on(Wal::Files, async |cluster| {
-        cluster.start(1).await;
-        cluster.open_stream("/s").await?;
+        start_busy(cluster).await?;
         ensure!(produce(cluster, 0, &large("a"), false).await? == 200);
         ensure!(produce(cluster, 1, "small", false).await? == 200);
 
@@ -102,8 +136,7 @@ fn recovery_copies_the_objects_and_deletes_them() {
 #[test]
 fn the_wal_has_the_bytes_on_a_bucket_with_a_wal_store_and_before_version_23() {
     let expect_in_wal = async |cluster: &mut Cluster| {
-        cluster.start(1).await;
-        cluster.open_stream("/s").await?;
+        start_busy(cluster).await?;
         cluster.client().append_once(url(1, "/s"), large("a")).await?;
         ensure!(wal_bytes(cluster) > LARGE as u64 && large_objects(cluster).await.is_empty());
         Ok(())
@@ -125,8 +158,7 @@ fn the_wal_has_the_bytes_on_a_bucket_with_a_wal_store_and_before_version_23() {
 fn the_wal_takes_the_bytes_if_the_upload_fails() {
     for fault in [Fault::Full, Fault::Denied, Fault::AnswerLost] {
         scenario_on(Wal::Files, async |cluster| {
-            cluster.start(1).await;
-            cluster.open_stream("/s").await?;
+            start_busy(cluster).await?;
             cluster.faults.add(Op::Put, "data/", fault.clone(), 1);
             cluster.client().append_once(url(1, "/s"), large("a")).await?;
             ensure!(wal_bytes(cluster) > LARGE as u64, "{fault:?}");
@@ -143,8 +175,7 @@ fn the_wal_takes_the_bytes_if_the_upload_fails() {
 #[test]
 fn an_upload_delays_only_its_own_stream() {
     scenario_on(Wal::Files, async |cluster| {
-        cluster.start(1).await;
-        cluster.open_stream("/s").await?;
+        start_busy(cluster).await?;
         cluster.open_stream("/other").await?;
         let (gate, append) = hold_append(cluster, 1, "/s").await;
         let client = cluster.client();
@@ -169,6 +200,7 @@ fn a_fenced_session_acknowledges_no_upload_and_leaves_no_object() {
         cluster.start_three(2).await?;
         let owner = next(cluster.wait_for_leader().await);
         cluster.open_stream_on(owner, "/s").await?;
+        cluster.fail_point(owner, BUSY_WAL, "error");
         let (gate, append) = hold_append(cluster, owner, "/s").await;
 
         cluster.isolate(owner);
@@ -186,8 +218,7 @@ fn a_fenced_session_acknowledges_no_upload_and_leaves_no_object() {
 #[test]
 fn a_lost_object_is_a_gap_and_the_later_ones_are_kept_until_that_is_accepted() {
     scenario_on(Wal::Files, async |cluster| {
-        cluster.start(1).await;
-        cluster.open_stream("/s").await?;
+        start_busy(cluster).await?;
         cluster.open_stream("/other").await?;
         for (stream, letter) in [("/s", "a"), ("/s", "b"), ("/s", "c"), ("/other", "d")] {
             cluster.client().append_once(url(1, stream), large(letter)).await?;
@@ -212,8 +243,7 @@ fn a_lost_object_is_a_gap_and_the_later_ones_are_kept_until_that_is_accepted() {
 #[test]
 fn recovery_skips_the_deleted_object_of_a_deleted_stream() {
     scenario_on(Wal::Files, async |cluster| {
-        cluster.start(1).await;
-        cluster.open_stream("/s").await?;
+        start_busy(cluster).await?;
         cluster.open_stream("/deleted").await?;
         cluster.client().append_once(url(1, "/deleted"), large("a")).await?;
         cluster.client().append_once(url(1, "/s"), large("b")).await?;
@@ -235,8 +265,7 @@ fn recovery_skips_the_deleted_object_of_a_deleted_stream() {
 #[test]
 fn an_erasure_waits_for_an_upload_to_a_deleted_stream() {
     scenario_on(Wal::Files, async |cluster| {
-        cluster.start(1).await;
-        cluster.open_stream("/s").await?;
+        start_busy(cluster).await?;
         cluster.client().append_once(url(1, "/s"), large("a")).await?;
         let (gate, _append) = hold_append(cluster, 1, "/s").await;
         retry(cluster.client().delete(url(1, "/s"))).await?.expect(204)?;
