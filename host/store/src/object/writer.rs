@@ -229,6 +229,7 @@ pub async fn put(store: &Store, object: &Object) -> Result<(), PutError> {
 }
 
 /// Like [`put`], with a single request and past the page cache. Returns whether the object is known to be stored.
+/// The caller sets the timeout.
 pub async fn try_put_uncached(store: &Store, object: &Object) -> bool {
     let created = store.create_uncached(&layout::data(object.key), &object.parts).await;
     matches!(created, Ok(Created::Stored))

@@ -46,10 +46,10 @@ impl Store {
         path: &'a Path,
         parts: &'a [Bytes],
     ) -> BoxFuture<'a, Result<Created, Failure>> {
-        Box::pin(self.attempt_create(path, parts, PutMode::Create.into(), false))
+        Box::pin(self.attempt_create(path, parts, false))
     }
 
-    /// Like [`Store::create_once`]. A directory writes the object past the page cache.
+    /// Like [`Store::create_once`], without a timeout. A directory writes the object past the page cache.
     pub(crate) fn create_uncached<'a>(
         &'a self,
         path: &'a Path,
@@ -57,7 +57,7 @@ impl Store {
     ) -> BoxFuture<'a, Result<Created, Failure>> {
         let mut options = PutOptions::from(PutMode::Create);
         options.extensions.insert(Caching::Uncached);
-        Box::pin(self.attempt_create(path, parts, options, false))
+        Box::pin(Upload::new(self, path, parts, options).send())
     }
 
     /// Like [`Store::create_once`], with copies if a remote store is slow to respond.
@@ -66,25 +66,17 @@ impl Store {
         path: &'a Path,
         parts: &'a [Bytes],
     ) -> BoxFuture<'a, Result<Created, Failure>> {
-        Box::pin(self.attempt_create(path, parts, PutMode::Create.into(), self.backend().is_remote()))
+        Box::pin(self.attempt_create(path, parts, self.backend().is_remote()))
     }
 
     async fn attempt_create(
         &self,
         path: &Path,
         parts: &[Bytes],
-        options: PutOptions,
         is_hedged: bool,
     ) -> Result<Created, Failure> {
         self.wait_for_throttle(Method::Put).await;
-        let upload = Arc::new(Upload {
-            store: self.clone(),
-            path: path.clone(),
-            payload: parts.iter().cloned().collect(),
-            options,
-            sent: AtomicU32::new(0),
-            is_settled: AtomicBool::new(false),
-        });
+        let upload = Upload::new(self, path, parts, PutMode::Create.into());
 
         let len = upload.payload.content_length();
         let started = self.now();
@@ -145,6 +137,17 @@ impl Store {
 }
 
 impl Upload {
+    fn new(store: &Store, path: &Path, parts: &[Bytes], options: PutOptions) -> Arc<Upload> {
+        Arc::new(Upload {
+            store: store.clone(),
+            path: path.clone(),
+            payload: parts.iter().cloned().collect(),
+            options,
+            sent: AtomicU32::new(0),
+            is_settled: AtomicBool::new(false),
+        })
+    }
+
     async fn send(self: Arc<Self>) -> Result<Created, Failure> {
         let Upload { store, path, payload, .. } = &*self;
         if self.is_settled.load(Relaxed) {

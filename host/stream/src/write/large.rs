@@ -9,7 +9,7 @@ use crate::{Inner, Settings};
 use headwater_node_env::{fail_point, fail_point_blocking};
 use headwater_node_metadata::version::V23;
 use headwater_node_metadata::{ObjectKey, Run};
-use headwater_node_store::object::{self, Keys, Times, Writer};
+use headwater_node_store::object::{self, Keys, Object, Times, Writer};
 use headwater_node_store::{Kind, Permit, Record, Store, Stores, Ticket, Wal};
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
@@ -20,6 +20,7 @@ use tokio::sync::Semaphore;
 const LARGE_APPEND: usize = 512 << 10;
 /// Bytes that are written at once. A flush of the WAL can queue behind them on the disk.
 const MAX_BYTES_IN_FLIGHT: usize = 8 << 20;
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the WAL counts as busy after a large append has met as many other bytes in it.
 const BUSY_PERIOD: Duration = Duration::from_secs(1);
 
@@ -98,6 +99,7 @@ impl Uploader {
     /// Tries only once. The WAL can take the bytes instead, even on a full disk.
     fn store(&self, writer: Writer, upload: Arc<Upload>) -> impl Future<Output = Option<Run>> + use<> {
         let store = self.store.clone();
+        let orphans = self.orphans.clone();
         let nonce = self.keys.nonce();
         let bytes = writer.len().min(self.max_bytes as u64) as u32;
         let turn = self.in_flight.clone().acquire_many_owned(bytes);
@@ -112,12 +114,28 @@ impl Uploader {
             fail_point!("bug.skip_upload", {
                 return Some(run);
             });
-            if !object::try_put_uncached(&store, &object).await {
-                return None;
-            }
-            Some(*upload.run.get_or_init(|| run))
+            let is_stored = put(store, object, &orphans).await;
+            is_stored.then(|| *upload.run.get_or_init(|| run))
         }
     }
+}
+
+/// Returns whether the object is stored. A write that times out cannot be cancelled, so its object is collected again
+/// once it has ended.
+async fn put(store: Store, object: Object, orphans: &OrphanCandidates) -> bool {
+    let env = store.env().clone();
+    let key = object.key;
+    let mut write = Box::pin(async move { object::try_put_uncached(&store, &object).await });
+    if let Some(is_stored) = env.timeout(UPLOAD_TIMEOUT, &mut write).await {
+        return is_stored;
+    }
+
+    let guard = orphans.guard([key]);
+    tokio::spawn(async move {
+        write.await;
+        drop(guard);
+    });
+    false
 }
 
 impl Inner {

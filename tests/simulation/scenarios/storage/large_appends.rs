@@ -173,6 +173,21 @@ fn the_wal_takes_the_bytes_if_the_upload_fails() {
 }
 
 #[test]
+fn an_upload_that_lands_long_after_its_timeout_is_deleted() {
+    scenario_on(Wal::Files, async |cluster| {
+        start_busy(cluster).await?;
+        let (gate, _append) = hold_append(cluster, 1, "/s").await;
+        sleep_ms(90_000).await;
+        ensure!(cluster.read(1, "/s").await == format!("first,{}", large("h")));
+
+        gate.open();
+        sleep_ms(10).await;
+        ensure!(cluster.unknown_objects().await.len() == 1);
+        cluster.expect_no_leak().await
+    });
+}
+
+#[test]
 fn an_upload_delays_only_its_own_stream() {
     scenario_on(Wal::Files, async |cluster| {
         start_busy(cluster).await?;
