@@ -151,6 +151,7 @@ impl Inner {
     }
 
     async fn store_body(&self, object: &Object) -> Result<Run, StreamError> {
+        self.archive_registration().await?;
         let put = self.env.timeout(self.settings.wait, object::put(&self.stores.main, object)).await;
         match put {
             Some(Ok(())) => {}

@@ -6,6 +6,8 @@
 //! session has ended.
 
 use super::Maintenance;
+use crate::Inner;
+use crate::api::StreamError;
 use headwater_node_env::add;
 use headwater_node_metadata::{Command, ObjectKey};
 use headwater_node_store::collect;
@@ -41,6 +43,21 @@ pub(crate) struct PendingObjects {
 impl Drop for PendingObjects {
     fn drop(&mut self) {
         self.orphans.objects.lock().extend(self.objects.drain(..));
+    }
+}
+
+impl Inner {
+    /// Must precede an upload, unless that is for an open stream, which has waited already.
+    ///
+    /// A cluster that a restore has replaced can still register sessions, but archives nothing. The restored one would
+    /// never find their objects, and so could not erase them.
+    pub(crate) async fn archive_registration(&self) -> Result<(), StreamError> {
+        let view = self.log.view();
+        let own = view.sessions().find(|live| live.session == self.session);
+        let index = own.ok_or(StreamError::Fenced)?.registered_index;
+        drop(view);
+
+        self.log.archive(index).await.map_err(|error| StreamError::Store(error.to_string().into()))
     }
 }
 

@@ -65,6 +65,7 @@ impl Maintenance {
     /// Uploads objects and proposes the only command that may reference them. Between two commands, an
     /// object could be unlinked and deleted.
     pub(super) async fn install(&self, objects: Vec<Object>, command: Command) -> Result<(), StreamError> {
+        self.inner.archive_registration().await?;
         let _guard = self.inner.orphans.guard(objects.iter().map(|object| object.key));
         let puts = stream::iter(objects)
             .map(|object| async move { object::put(&self.inner.stores.main, &object).await });

@@ -204,19 +204,6 @@ impl<'a> Batch<'a> {
 }
 
 impl Inner {
-    /// A cluster that a restore has replaced can still register sessions, but archives nothing. The restored one would
-    /// never find their objects, and so could not erase them.
-    async fn archive_registration(&self) -> Result<(), StreamError> {
-        let own = self
-            .log
-            .view()
-            .sessions()
-            .find(|live| live.session == self.session)
-            .map(|live| live.registered_index);
-        let archived = self.log.archive(own.ok_or(StreamError::Fenced)?).await;
-        archived.map_err(|error| StreamError::Store(error.to_string().into()))
-    }
-
     /// The timestamp for recovered streams. Other nodes evaluate expiry, retention and close timers against it.
     async fn recovery_time_ms(&self, view: &View, streams: &[&Arc<Stream>]) -> Result<u64, StreamError> {
         let needs_cluster_time = streams.iter().any(|stream| {
