@@ -68,16 +68,16 @@ async def first_token(has_database: bool, settings: Settings) -> AsyncIterator[R
 
 
 async def rate(settings: Settings) -> AsyncIterator[Row]:
-    """64 chats at a time, and the CPU time of all nodes for each."""
+    """64 and 512 chats at a time, and the CPU time of all nodes for each."""
     streams = settings.streams or 20_000
     with Bucket() as bucket:
         nodes = await start(bucket, settings.binary, has_database=True)
-        for is_set in False, True:
+        for connections, is_set in (64, False), (64, True), (512, False):
             await nodes[0].set_open_on_create(is_set)
             before = sum(node.cpu_seconds() for node in nodes)
-            row = await write(nodes, "closed", streams)
+            row = await write(nodes, "closed", streams, connections=connections)
             cpu = sum(node.cpu_seconds() for node in nodes) - before
-            yield {"on_create": is_set, "cpu_ms": 1000 * cpu / streams} | row
+            yield {"connections": connections, "on_create": is_set, "cpu_ms": 1000 * cpu / streams} | row
 
 
 async def share(settings: Settings) -> AsyncIterator[Row]:

@@ -77,11 +77,22 @@ async def test_loop(settings: Settings) -> AsyncIterator[LabelledRow]:
         yield compared("unchanged-typescript", typescript, builtin, 6)
 
 
+async def chat_cost(binary: Path, command: list[object], streams: int) -> float:
+    """Starts a node of its own, because an activation makes a node check each stream that it has."""
+    with Testbed() as testbed:
+        [node] = await testbed.cluster(binary, 1)
+        await load.output(binary, "policy", *command, "--force", f"--admin={node.admin}")
+        await write([node], "closed", streams // 10)
+
+        before = node.cpu_seconds()
+        await write([node], "closed", streams)
+        return (node.cpu_seconds() - before) / streams
+
+
 async def stream_cost(settings: Settings) -> AsyncIterator[LabelledRow]:
     """A node's CPU time for a chat of one append. The policies take turns."""
     streams = settings.streams or 2000
     with Testbed() as testbed:
-        [node] = await testbed.cluster(settings.binary, 1)
         rules = testbed.path / "rules.toml"
         tenants = (f'{{ prefix = "/t{number}/", exclude = {{ kind = "gpu" }} }}' for number in range(999))
         rules.write_text(f'place = [{{ prefix = "/chats/" }}, {", ".join(tenants)}]')
@@ -95,10 +106,7 @@ async def stream_cost(settings: Settings) -> AsyncIterator[LabelledRow]:
         times: dict[str, list[float]] = {name: [] for name in commands}
         for _ in range(settings.repetitions(3)):
             for name, command in commands.items():
-                await load.output(settings.binary, "policy", *command, "--force", f"--admin={node.admin}")
-                before = node.cpu_seconds()
-                await write([node], "closed", streams)
-                times[name].append((node.cpu_seconds() - before) / streams)
+                times[name].append(await chat_cost(settings.binary, command, streams))
 
         for name, limit in ("default", 1.5), ("rules", 1.5), ("typescript", 5):
             yield compared(name, median(times[name]), median(times["native"]), limit)
