@@ -120,7 +120,8 @@ async fn check_cluster(stores: &Stores, intact: &mut Intact, progress: Progress<
         progress(&format!("checking write-ahead log {} of {}", done + 1, wals.len()));
         let is_stale = async || Ok(!wal::pending(&load(store).await?).contains(wal));
         let source = wal_stores.get(wal)?;
-        if let Err(damage) = wal.replay(source, &state.view(), wal.locate(source).await?, is_stale).await? {
+        let replay = wal.replay(source, &state.view(), wal.locate(source).await?, is_stale).await?;
+        if let Some(damage) = replay.damage {
             suspect_wals.push((wal, damage));
         }
     }

@@ -300,9 +300,10 @@ impl<P: Pin> Run<'_, P> {
         for (done, ((wal, store), range)) in wals.iter().zip(ranges).enumerate() {
             (self.progress)(&format!("copying write-ahead log {} of {}", done + 1, wals.len()));
             let is_stale = async || Ok(!self.renew(None).await?);
-            let written = match wal.replay(store, &state.view(), range, is_stale).await? {
-                Ok(tails) => writer.write(tails).await,
-                Err(damage) => Err(anyhow!(
+            let replay = wal.replay(store, &state.view(), range, is_stale).await?;
+            let written = match replay.damage {
+                None => writer.write(replay.tails).await,
+                Some(damage) => Err(anyhow!(
                     "in the source, {damage}; rerun the backup once the cluster has committed or recovered this WAL"
                 )),
             };

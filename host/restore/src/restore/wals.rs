@@ -242,7 +242,7 @@ impl Wals {
     }
 
     /// Commits the WALs that are not lost, and starts new offset lineages at the resulting ends. Returns the
-    /// streams whose WAL is damaged.
+    /// streams that end at a gap.
     pub(crate) async fn branch(
         &self,
         store: &Store,
@@ -251,26 +251,29 @@ impl Wals {
     ) -> Result<BTreeSet<Arc<str>>> {
         progress("committing the write-ahead logs");
         let mut writer = TailWriter::new(store, store);
-        let mut discarded = BTreeSet::new();
+        let mut shortened = BTreeSet::new();
         for wal in wal::pending(state) {
             if self.lost.contains_key(&wal.session) || state.open_count(wal.session) == 0 {
                 continue;
             }
             let source = self.stores.get(&wal)?;
             let range = wal.locate(source).await?;
-            match wal.replay(source, &state.view(), range, async || Ok(false)).await? {
-                Ok(tails) => writer.write(tails).await?,
-                // A copy of a running store is not atomic. Its streams end earlier, which the new lineage covers.
-                Err(damage) => {
-                    progress(&format!("discarding the records of {}: {}", damage.object, damage.reason));
-                    discarded.extend(wal.streams(state));
-                }
+            let replay = wal.replay(source, &state.view(), range, async || Ok(false)).await?;
+            writer.write(replay.tails).await?;
+
+            // A copy of a running store is not atomic. Its streams end earlier, which the new lineage covers.
+            if let Some(damage) = replay.damage {
+                progress(&format!(
+                    "ending streams before the records in {}: {}",
+                    damage.object, damage.reason
+                ));
+                shortened.extend(damage.streams);
             }
         }
         state.detach(&writer.runs, store.env().now_ms());
         state.record_close_reasons(&writer.reasons);
         state.branch(store.env().entropy.u64())?;
-        Ok(discarded)
+        Ok(shortened)
     }
 }
 

@@ -34,6 +34,20 @@ pub(crate) struct PendingWal {
     trim: WalSeq,
 }
 
+/// The uncommitted records of a WAL.
+pub(crate) struct Replay {
+    /// Each ends at its stream's first gap.
+    pub tails: Vec<WalTail>,
+    /// Set if records are missing.
+    pub damage: Option<Damage>,
+}
+
+impl From<Damage> for Replay {
+    fn from(damage: Damage) -> Replay {
+        Replay { tails: Vec::new(), damage: Some(damage) }
+    }
+}
+
 /// The WALs that must not be missing.
 pub(crate) fn pending(state: &State) -> Vec<PendingWal> {
     unrecovered(state).filter(|wal| wal.is_needed).collect()
@@ -155,8 +169,8 @@ impl PendingWal {
         view: &View,
         range: Option<SealedLog>,
         is_stale: impl AsyncFn() -> Result<bool>,
-    ) -> Result<Result<Vec<WalTail>, Damage>> {
-        let Some(range) = range else { return Ok(Err(self.missing(view))) };
+    ) -> Result<Replay> {
+        let Some(range) = range else { return Ok(self.missing(view).into()) };
 
         let mut replay = TailReplay::new(view, self.session);
         let mut groups = recover::replay(store, &range);
@@ -167,7 +181,7 @@ impl PendingWal {
                 && let Some(damage) = self.damage_in(group, lost_append)
             {
                 if is_stale().await? {
-                    return Ok(Err(damage));
+                    return Ok(damage.into());
                 }
                 first_loss = Some(damage);
             }
@@ -178,9 +192,10 @@ impl PendingWal {
             tails.iter().filter(|tail| tail.damaged).map(|tail| tail.stream.name.clone()),
         );
         if streams.is_empty() {
-            return Ok(Ok(tails));
+            return Ok(Replay { tails, damage: None });
         }
-        Ok(Err(Damage { streams, ..first_loss.unwrap_or_else(|| self.damage("records are missing")) }))
+        let damage = Damage { streams, ..first_loss.unwrap_or_else(|| self.damage("records are missing")) };
+        Ok(Replay { tails, damage: Some(damage) })
     }
 
     /// The damage to a group, or else to the object of a large append that it points to.

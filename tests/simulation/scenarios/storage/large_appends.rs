@@ -255,6 +255,30 @@ fn a_lost_object_is_a_gap_and_the_later_ones_are_kept_until_that_is_accepted() {
     });
 }
 
+/// A copy in the order of names has the objects from before the WAL.
+#[test]
+fn an_older_copy_keeps_all_that_precedes_a_missing_object() {
+    scenario_on(Wal::Files, async |cluster| {
+        start_busy(cluster).await?;
+        cluster.open_stream("/other").await?;
+        for letter in ["a", "b", "c"] {
+            cluster.client().append_once(url(1, "/s"), large(letter)).await?;
+        }
+        let objects = large_objects(cluster).await;
+
+        cluster.destroy();
+        cluster.objects.delete(&objects[1].as_str().into()).await?;
+        let plan = cluster.plan_restore("n1", 1).await?.older_copy();
+        let loss = cluster.run_restore_with_loss(plan).await?;
+        ensure!(loss.streams == ["/s".into()].into(), "{loss:?}");
+
+        cluster.start(1).await;
+        ensure!(cluster.read(1, "/s").await == format!("first,{}", large("a")));
+        cluster.expect_content("/other", "first,").await?;
+        cluster.expect_no_leak().await
+    });
+}
+
 #[test]
 fn recovery_skips_the_deleted_object_of_a_deleted_stream() {
     scenario_on(Wal::Files, async |cluster| {
