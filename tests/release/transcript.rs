@@ -64,6 +64,15 @@ fn with_digests(mut text: String, policies: &[(&str, &str)]) -> String {
     text
 }
 
+/// Policies are listed in the order of their digests, and those of the embedded ones change.
+fn sort_policies(result: &mut Value) {
+    for pointer in ["/body/policies", "/json/policies"] {
+        if let Some(Value::Array(policies)) = result.pointer_mut(pointer) {
+            policies.sort_by_key(|policy| policy["digest"].to_string());
+        }
+    }
+}
+
 /// Describes the embedded policies as the releases before 0.2.0 did.
 fn with_released_digests(text: String) -> String {
     let mut text = with_digests(text, &RELEASED_POLICIES);
@@ -229,6 +238,8 @@ impl Replay<'_> {
         let actual = if was_ipv4_only { actual.replace("[::]:", "0.0.0.0:") } else { actual };
         let mut actual = actual.replace(&self.root(), ROOT).parse()?;
         let mut expected = step.expect.clone();
+        sort_policies(&mut expected);
+        sort_policies(&mut actual);
         if self.server.is_some_and(|server| new.appear_in(step, &server.parts.metadata.view())) {
             keep_positions(&mut expected);
             keep_positions(&mut actual);
