@@ -77,8 +77,10 @@ pub(crate) async fn collect(core: &Core) -> UpgradeStatus {
     let view = core.published.view();
     let (voters, learners) = membership::list(core);
     let members = voters.iter().chain(&learners).map(|it| (it.node, Some(it.member)));
-    let sessions = view.sessions().map(|live| live.session.node);
-    let sessions = sessions.map(|node| (node, core.transport.book().of_node(node).map(|peer| peer.member)));
+    let sessions = view.sessions().map(|live| {
+        let peer = core.transport.book().serving(live.session.node, Some(live.session));
+        (live.session.node, peer.map(|peer| peer.member))
+    });
     let processes: BTreeSet<(NodeId, Option<u64>)> = members.chain(sessions).collect();
     let mut requests = Vec::new();
     for (node, member) in processes {

@@ -336,6 +336,13 @@ fn a_copy_of_the_store_does_not_replace_a_running_original() {
         cluster.set_store(9, Some(&cluster.copy_store()));
         expect_refusal(cluster, "is a copy").await?;
         cluster.create(1, "/b").await;
+
+        // The refused process must not block an upgrade.
+        sleep_ms(10_000).await;
+        let status = cluster.api(1).get("/admin/upgrade").await?.json()?;
+        ensure!(status["nodes"].as_array().map(Vec::len) == Some(1), "{status}");
+        ensure!(status["nodes"][0]["max_version"].is_u64(), "{status}");
+
         ensure!(first.stop().await? == Exit::Done);
         Ok(())
     });
