@@ -349,8 +349,9 @@ async fn check_no_quorum(env: &Env, store: &Store, generation: Generation, secre
             match probe {
                 PeerProbe::Quorum => bail!(RestoreBlocked {
                     cause: format!("the cluster is running: node {node} at {address} has a quorum"),
-                    remedy: "To replace a lost node, start it with an empty data directory. To restore anyway, stop \
-                             all nodes first",
+                    remedy: "To replace a lost node, start it with an empty data directory. If --store is a copy, \
+                             restore it on a machine that cannot reach the nodes. To restore anyway, stop all \
+                             nodes first",
                 }),
                 PeerProbe::WrongSecret => bail!(RestoreBlocked {
                     cause: format!(
