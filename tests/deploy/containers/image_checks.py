@@ -158,7 +158,7 @@ def too_small_for_the_policy(service: Service) -> None:
 
         service.stop(old)
         alone = service.launch("alone", *memory_limit(128))
-        eventually("the admin API", lambda: docker("exec", alone, "headwater", "nodes"))
+        eventually("its registration", lambda: "registered" in docker("exec", alone, "headwater", "nodes").split())
         expect_text(logs(alone), "failed to compile policy")
         expect(probes(alone) == {"health", "started"}, "the small container must be started, but not ready")
         docker("exec", alone, "headwater", "policy", "rollback")
