@@ -884,6 +884,9 @@ async fn cover_policies(coverage: &mut AdminCoverage, node: &Node) -> Result<()>
     for (status, name) in [(200, "highest-id"), (404, "unknown"), (409, "native")] {
         coverage.call(node, status, "GET", &format!("/admin/policies/{name}/component"), Value::Null).await?;
     }
+    coverage
+        .call(node, 400, "GET", "/admin/policies/native/component?config=a&config=b", Value::Null)
+        .await?;
     coverage.call(node, 400, "POST", SHADOW, json!({})).await?;
     coverage.call(node, 404, "POST", SHADOW, digest("unknown")).await?;
     coverage.call(node, 409, "POST", SHADOW, digest("least-ratio")).await?;

@@ -4,7 +4,7 @@ use crate::audit::{Audit, Subject};
 use crate::body::{Json, RawBody};
 use crate::extract::{LocalNode, PathParam, Query};
 use crate::metadata::{latest_view, propose};
-use crate::openapi::{Conflict, NotFound, PolicyParam, Refused};
+use crate::openapi::{BadRequest, Conflict, NotFound, PolicyParam, Refused};
 use crate::policy_room::{Upload, make_room};
 use crate::policy_status::without_effect;
 use crate::state::RouterState;
@@ -127,7 +127,10 @@ fn audit_log(view: &View) -> Vec<AuditEntry> {
     path = "/admin/policies/{policy}/component",
     operation_id = "policyComponent",
     params(PolicyParam, ComponentQuery),
-    responses((status = 200, body = PolicyComponent, description = "The stored policy."), NotFound, Conflict),
+    responses(
+        (status = 200, body = PolicyComponent, description = "The stored policy."),
+        BadRequest, NotFound, Conflict,
+    ),
 )]
 pub(crate) async fn component(
     LocalNode(state): LocalNode,
