@@ -57,9 +57,11 @@ pub(crate) async fn keep(
     }
     let (voters, learners) = crate::membership::list(core);
     let mut members = [voters, learners].concat();
-    let newest = core.transport.book().of_node(node).map(|peer| peer.member);
-    let kept = members.iter().find(|member| Some(member.member) == newest).copied();
-    let kept = kept.ok_or(KeepError::NoNode(node))?.member;
+    // The address book can know a later process of the node, which was refused and is not a member.
+    let epoch = |member| core.transport.book().get(member).map(|peer| peer.epoch);
+    let of_node = members.iter().filter(|member| member.node == node);
+    let newest = of_node.max_by_key(|member| epoch(member.member));
+    let kept = newest.ok_or(KeepError::NoNode(node))?.member;
     members.sort_by_key(|member| member.member != kept);
     let mut done = Vec::new();
     for member in members {
