@@ -214,7 +214,7 @@ pub enum RegisterError {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ProposeError {
     /// This process has no session (yet).
-    #[error("this process is not registered")]
+    #[error("the node has not registered with the cluster yet; retry when it is ready")]
     NoSession,
     /// The command was not proposed and never will be.
     #[error("metadata write failed: {0}")]
