@@ -6,6 +6,7 @@ use headwater_node_env::sim::World;
 use headwater_node_metadata::decision::{PlaceRequest, Verdict};
 use headwater_node_metadata::*;
 use headwater_node_raft::{ConsistencyStatus, Settings};
+use headwater_node_transport::Peer;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -425,6 +426,12 @@ mod fencing {
                 );
                 assert!(node.metadata.barrier().await.is_err());
             }
+
+            // A later process of the node, which the cluster refused.
+            let book = two.metadata.transport().book();
+            let running = book.of_node(NodeId(31)).unwrap();
+            book.learn([Peer { member: running.member + 1, epoch: running.epoch + 1, ..running }]);
+
             let actions = two.metadata.keep_state(NodeId(31)).await.unwrap();
             assert_eq!(
                 actions,
